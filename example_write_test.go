@@ -106,7 +106,7 @@ func ExampleApp_Bus() {
 		log.Fatal(err)
 	}
 
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Caller: commandhttp.Anonymous})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -54,7 +54,9 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	if err := a.checkSend(ctx, command, opts); err != nil {
 		return uuid.Nil, err
 	}
-	if request := origin.From(ctx); request != nil {
+	if request, err := origin.From(ctx); err != nil {
+		return uuid.Nil, err
+	} else if request != nil {
 		return a.enqueueInRequest(ctx, request, id, command, opts)
 	}
 	payload, attempt, keyed := a.payloadOf(command), keydetail.AttemptFrom(ctx), hasKey(opts)

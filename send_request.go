@@ -1,8 +1,10 @@
 package daybook
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/google/uuid"
@@ -11,9 +13,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // enqueueInRequest is [App.Enqueue] for the handler of a request behind the middleware of package commandhttp.
@@ -25,9 +28,27 @@ func (a *App) enqueueInRequest(ctx context.Context, request *origin.Request, id 
 		return uuid.Nil, err
 	}
 	opts = slices.Concat([]bus.SendOption{bus.InScope(request.Scope), bus.WithClass(admission.Class(request.Class))}, opts)
-	if hasKey(opts) {
-		return a.Enqueue(ctx, id, command, opts...)
+	var given bus.Command
+	for _, opt := range opts {
+		opt(&given)
 	}
+	err = request.Conditional(ctx, given.Expected != nil, func(expected *eventstore.ExpectedVersion) (err error) {
+		if expected != nil {
+			opts = append(opts, bus.IfVersion(*expected))
+		}
+		if given.ID == uuid.Nil && request.Keys.Covers(given.Key) {
+			operation, err = a.enqueueUnder(ctx, request.Keys, given.Key, id, command, opts)
+		} else {
+			operation, err = a.Enqueue(ctx, id, command, opts...)
+		}
+		return err
+	})
+	return operation, err
+}
+
+// enqueueUnder queues a command under one of keys. given is the key that its sender has passed.
+func (a *App) enqueueUnder(ctx context.Context, keys *origin.Keys, given, id string, command any,
+	opts []bus.SendOption) (operation uuid.UUID, err error) {
 	prepare := func(key string) (bus.Command, error) {
 		return a.bus.Prepare(context.WithoutCancel(ctx), a.payloadOf(command), slices.Concat([]bus.SendOption{bus.To(id)}, opts, []bus.SendOption{bus.WithKey(key)})...)
 	}
@@ -41,10 +62,15 @@ func (a *App) enqueueInRequest(ctx context.Context, request *origin.Request, id 
 	if a.bus.RouteInfo(prepared.Type).WithoutKey { // only its operation holds the key
 		series.Name = "queued "
 	}
-	enqueue := func(key string) (uuid.UUID, error) {
-		if executed, err := a.hasOutcome(ctx, prepared, key); err != nil {
-			return uuid.Nil, err
-		} else if !executed {
+	place := origin.Place{Store: lazyStore{a}, Scope: prepared.Scope, Tenant: prepared.Metadata.Tenant}
+	enqueue := func(ctx context.Context, key string) (_ uuid.UUID, err error) {
+		executed := false
+		if key != "" {
+			if executed, err = place.Holds(ctx, key); err != nil {
+				return uuid.Nil, err
+			}
+		}
+		if !executed {
 			return a.Enqueue(ctx, id, command, append(slices.Clip(opts), bus.WithKey(key))...)
 		}
 		repeat, err := prepare(key)
@@ -53,12 +79,14 @@ func (a *App) enqueueInRequest(ctx context.Context, request *origin.Request, id 
 		}
 		return a.enqueueRepeat(ctx, repeat)
 	}
-	err = request.Keys.Send(ctx, origin.Command{
-		Series: series, Type: prepared.Type, Target: prepared.Target, Queued: true,
-		Send: func(key string) (_ origin.State, err error) {
-			switch operation, err = enqueue(key); {
-			case err == nil, errors.Is(err, aggregate.ErrRefused), errors.Is(err, bus.ErrDuplicate):
+	err = keys.Send(ctx, origin.Command{
+		Key: given, Series: series, Type: prepared.Type, Target: prepared.Target,
+		Send: func(ctx context.Context, key string) (_ origin.State, err error) {
+			switch operation, err = enqueue(ctx, key); {
+			case err == nil:
 				return origin.Own, err
+			case errors.Is(err, aggregate.ErrRefused), errors.Is(err, bus.ErrDuplicate):
+				return origin.Repeated, err
 			case errors.Is(err, eventstore.ErrReusedKey):
 				return origin.Other, err
 			case errors.Is(err, bus.ErrInvalidCommand):
@@ -66,35 +94,16 @@ func (a *App) enqueueInRequest(ctx context.Context, request *origin.Request, id 
 			}
 			return origin.Unknown, err
 		},
-		IsUsed: func(key string) (bool, error) {
+		Place: place,
+		IsQueued: func(ctx context.Context, key string) (bool, error) {
 			_, err := a.queue.Operation(ctx, prepared.Scope, keydetail.OperationID(prepared.Scope, key))
 			if errors.Is(err, bus.ErrNoOperation) {
-				return a.hasOutcome(ctx, prepared, key)
+				return false, nil
 			}
 			return err == nil, err
 		},
 	})
 	return operation, err
-}
-
-// hasOutcome reports whether any command has been executed under key in the scope of c.
-func (a *App) hasOutcome(ctx context.Context, c bus.Command, key string) (bool, error) {
-	if key == "" {
-		return false, nil
-	}
-	store, err := a.Open(ctx)
-	if err != nil {
-		return false, err
-	}
-	tenant, err := store.Tenant(ctx)
-	if err != nil {
-		return false, err
-	}
-	_, found, err := store.FirstOutcome(ctx, eventstore.Claim{Scope: tenancy.Scope(tenant, c.Scope), Key: key})
-	if errors.Is(err, eventstore.ErrReusedKey) {
-		return true, nil
-	}
-	return found, err
 }
 
 // enqueueRepeat queues a command whose key has an outcome, if that is the command's own. The queue alone would accept
@@ -106,4 +115,34 @@ func (a *App) enqueueRepeat(ctx context.Context, c bus.Command) (uuid.UUID, erro
 		return uuid.Nil, reused
 	}
 	return operation, err
+}
+
+// appendInRequest appends events for the handler of such a request, unless that would ignore its key or precondition.
+// Events with IDs need no key, because the IDs identify a repeat.
+func (l lazyStore) appendInRequest(ctx context.Context, request *origin.Request, writes []eventstore.Write) (result eventstore.AppendResult, err error) {
+	var done covered.Set
+	ctx = covered.With(origin.Without(ctx), &done)
+	versioned := slices.ContainsFunc(writes, func(w eventstore.Write) bool { return w.Expected != eventstore.AnyVersion })
+	unkeyed := request.Keys.HasKey() && slices.ContainsFunc(writes, func(w eventstore.Write) bool {
+		return slices.ContainsFunc(w.Events, func(e eventstore.EventData) bool { return e.ID == uuid.Nil })
+	})
+	err = request.Conditional(ctx, versioned, func(expected *eventstore.ExpectedVersion) (err error) {
+		switch {
+		case expected != nil:
+			err = errors.New("it would ignore the request's precondition: send a command, or set Write.Expected")
+		case unkeyed && joined.Active(ctx):
+			scope := cmp.Or(request.Scope, aggregate.ScopeOf(eventstore.MetadataFrom(ctx)))
+			err = request.Keys.Guard(ctx, origin.Series{Store: l.Epoch()}, origin.Place{Store: l, Scope: scope})
+		case unkeyed:
+			err = errors.New("it would ignore the request's idempotency key, so a retry would repeat it: " +
+				"send a command, or call AppendOnce with the key commandhttp.KeyFor(ctx, name)")
+		}
+		if err != nil {
+			return fmt.Errorf("daybook: append: %w", err)
+		}
+		result, err = l.Append(ctx, writes...)
+		return err
+	})
+	request.NoteWrite(ctx, &done, origin.Ending{Err: err, Token: result.Token, Repeated: result.Repeated})
+	return result, err
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/command/tagging"
+	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -139,6 +139,11 @@ func (l lazyStore) Append(ctx context.Context, writes ...eventstore.Write) (even
 	if stage.IsDeciding(ctx) {
 		return eventstore.AppendResult{}, errWriteWhileDeciding
 	}
+	if request, err := origin.From(ctx); err != nil {
+		return eventstore.AppendResult{}, err
+	} else if request != nil {
+		return l.appendInRequest(ctx, request, writes)
+	}
 	if detour := l.app.abilities.Detour(writes); detour != nil {
 		return detour.Append(ctx, writes...)
 	}
@@ -155,7 +160,6 @@ func (l lazyStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r
 	if err != nil {
 		return failedRead(err)
 	}
-	readtoken.NoteCurrent(ctx)
 	return s.ReadStream(prefetch.Forward(ctx, l, s), stream, r)
 }
 

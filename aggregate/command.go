@@ -36,6 +36,8 @@ type command struct {
 	ahead      *decision      // the decision of the next attempt, if it is already made; see executeInAttempt
 	empty      bool           // the command must not store events; see [keydetail.Write.TryEmpty]
 
+	inRequest bool // see executeInRequest
+
 	covered *covered.Set       // nil outside the handler of a bus
 	outcome eventstore.Outcome // that of the receipt
 

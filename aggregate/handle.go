@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
 // Result describes the outcome of [Repository.Handle].
@@ -103,7 +102,6 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	if err != nil {
 		return Result[stateBox]{}, wrapStoreError("handle "+r.typ.stream(id).String(), err)
 	}
-	readtoken.NoteCurrent(ctx)
 	ctx = copies.Without(ctx)
 	short := r.typ.stream(id)
 	stream := short.InTenant(tenant)

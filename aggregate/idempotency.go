@@ -120,6 +120,7 @@ func (o *IdempotencyOption) claim(ctx context.Context, tenant, operation string)
 		return eventstore.Claim{}, err
 	}
 	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, scope), Key: o.key, Request: encodeRequest(operation, o.request), Call: call, Payload: o.payload}
+	claim.Digest = keydetail.DigestOf(ctx, o.key)
 	return claim, claim.Validate()
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	httporigin "github.com/daybook-go/daybook/internal/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
@@ -24,7 +23,7 @@ func (c *command) duplicateError(ctx context.Context, receipt Receipt) error {
 // That costs a replay, so it is done only for a handler, whose answer Daybook promises to repeat.
 func (c *command) restoreVariables(ctx context.Context, first Receipt) error {
 	h := keydetail.HandlerFrom(ctx)
-	if inHandler := h.Detail != nil || h.Attempt != nil || httporigin.From(ctx) != nil; h.Pure || !inHandler {
+	if inHandler := h.Detail != nil || h.Attempt != nil || c.inRequest; h.Pure || !inHandler {
 		return nil
 	}
 	c.config.expectedVersion = nil // the first call has met its own

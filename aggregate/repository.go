@@ -10,7 +10,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -161,7 +160,6 @@ func (r *Repository[S, E]) Type() *Type[S, E] { return r.typ }
 
 // stream returns the stored ID of an aggregate of the tenant of ctx, which the caller is about to load.
 func (r *repository) stream(ctx context.Context, id string) (eventstore.StreamID, error) {
-	readtoken.NoteCurrent(ctx)
 	tenant, err := r.abilities.Tenant(ctx)
 	return r.typ.stream(id).InTenant(tenant), err
 }

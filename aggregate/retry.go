@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	httporigin "github.com/daybook-go/daybook/internal/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
@@ -92,6 +93,11 @@ func (c *command) locker(last bool) eventstore.StreamLocker {
 // execute runs attempts until one succeeds or fails permanently, or until the retries are exhausted.
 func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]resumePoint{}
+	if request, err := httporigin.From(ctx); err != nil {
+		return Receipt{}, &storeError{c.operation, err}
+	} else if request != nil {
+		return c.executeInRequest(ctx, request)
+	}
 	if stage.IsDeciding(ctx) {
 		return Receipt{}, misuse(stage.WriteWhileDeciding)
 	}

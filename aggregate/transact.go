@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
 // Store is the part of an event store that this package needs. The PostgreSQL and in-memory stores implement it.
@@ -130,7 +129,6 @@ func (c *command) transact(ctx context.Context) (_ Receipt, err error) {
 	if c.tenant, err = c.abilities.Tenant(ctx); err != nil {
 		return Receipt{}, wrapStoreError(c.operation, err)
 	}
-	readtoken.NoteCurrent(ctx)
 	handler := copies.From(ctx)
 	ctx = copies.Without(ctx)
 	c.requireVersion(ctx)

@@ -58,6 +58,7 @@ func (p *appPeer) endpoints(api *commandhttp.API) http.Handler {
 		To: func(r *http.Request, _ addNote) string { return r.PathValue("id") },
 	})
 	commandhttp.Query(api, "GET /notebooks/{id}", commandhttp.Read[int64]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(ctx context.Context, r *http.Request) (int64, error) {
 			return noteCounts.Get(ctx, p.pool, r.PathValue("id"))
 		},
@@ -75,7 +76,7 @@ func (p *appPeer) chiRoutes(api *commandhttp.API) http.Handler {
 		}
 	}
 	router := chi.NewRouter()
-	router.Use(api.Middleware(commandhttp.Routes{}))
+	router.Use(api.Middleware(commandhttp.Routes{SQLReads: commandhttp.NoSQL}))
 	router.Post("/notebooks/{id}", handle(func(w http.ResponseWriter, r *http.Request) error {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1<<20))
 		if err != nil {

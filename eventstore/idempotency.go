@@ -40,6 +40,9 @@ type Claim struct {
 	// Request is any encoding of the request that is equal for equal requests. The store saves only a keyed hash of it
 	// (HMAC-SHA-256, RFC 2104).
 	Request []byte
+	// Digest is an optional hash of a larger request that the command is a part of, such as an HTTP body. If the key was
+	// stored with another digest, it counts as reused. A claim without a digest matches any, and any matches it.
+	Digest []byte
 	// Call identifies one call among those with the same key. It lets an append that is retried after a lost response
 	// recognize its own outcome. If it is zero, every call counts as a different one.
 	Call uuid.UUID

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -201,9 +200,7 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 		return err
 	}
 	err := r.waitForToken(ctx, view, o.token, o.within)
-	if err == nil && r.onlyForRow { // a further read of the view must still wait for the request's token
-		readtoken.NoteCurrent(ctx)
-	} else {
+	if err != nil || !r.onlyForRow { // otherwise a further read of the view must still wait for the request's token
 		noteOwnWait(ctx, o.token, view)
 	}
 	_, stale := errors.AsType[*StaleError](err)

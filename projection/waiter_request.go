@@ -12,19 +12,21 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
+	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // WaitForRequest is [Waiter.WaitFor] for the Consistency-Token of the request that ctx belongs to, in a route of package
-// commandhttp or viewhttp. Call it before your own SQL, and return its error; the reads of a [View] need no call.
+// commandhttp or viewhttp. Call it before SQL of your own that the route does not declare with [Waiter.For], and return
+// its error. The reads of a [View] need no call.
 //
 // The request sets the timeout, and may accept stale rows. WaitForRequest returns nil at once if ctx has no token.
 func (w *Waiter) WaitForRequest(ctx context.Context, projections ...Named) error {
 	request := readtoken.From(ctx)
 	if request == nil {
-		return nil
+		return checkNotHidden(ctx)
 	}
 	for _, p := range projections {
 		read := requestRead(request, w.db, p, func(ctx context.Context, token eventstore.Token) error {
@@ -37,10 +39,27 @@ func (w *Waiter) WaitForRequest(ctx context.Context, projections ...Named) error
 	return nil
 }
 
+// For returns a function that calls [Waiter.WaitForRequest]. Use it as SQLReads of a route in package commandhttp, to
+// declare the projections that the route reads with its own SQL.
+func (w *Waiter) For(projections ...Named) func(context.Context) error {
+	return func(ctx context.Context) error { return w.WaitForRequest(ctx, projections...) }
+}
+
+// checkNotHidden fails a read whose context has no tokens because it hides its request.
+func checkNotHidden(ctx context.Context) error {
+	if _, err := origin.From(ctx); err != nil && readtoken.From(origin.Hidden(ctx)) != nil {
+		return err
+	}
+	return nil
+}
+
 // waitForRequest waits for the tokens of the request of ctx, unless the read's own token covers them.
 func (r *reader) waitForRequest(ctx context.Context, view Named, o readOptions) error {
 	request := readtoken.From(ctx)
-	if request == nil || coversRequest(o.token, request) {
+	if request == nil {
+		return checkNotHidden(ctx)
+	}
+	if coversRequest(o.token, request) {
 		return nil
 	}
 	// Several tokens must be confirmed by one server. A single one needs no pinned connection at first, because the read
@@ -103,7 +122,7 @@ func covers(token, other eventstore.Token) bool {
 }
 
 // requestRead describes a wait for p to a request. The program has not asked for that wait, so it must not fail a read
-// of another store, or one by a role that may read only rows.
+// of another store.
 func requestRead(request readtoken.Request, db Querier, p Named, wait func(context.Context, eventstore.Token) error) readtoken.Read {
 	ref := p.ConsumerRef()
 	read := readtoken.Read{Model: modelOf(p)}

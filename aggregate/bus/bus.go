@@ -51,7 +51,6 @@ type Bus struct {
 	sharesKeys bool
 	// lookUp is [Idempotent] in front of [requireOutcome], or nil if the bus lacks that middleware.
 	lookUp Handler
-	keying Middleware // that [Idempotent]
 	// outcomes is the store of that middleware, or nil.
 	outcomes eventstore.OnceAppender
 
@@ -92,7 +91,6 @@ func New(config Config, middleware ...Middleware) *Bus {
 		b.sharesKeys = b.sharesKeys || conduct.Of(wrap).SharesKeys()
 		if b.lookUp == nil && conduct.Of(wrap) == conduct.Keying {
 			b.lookUp = wrap(requireOutcome)
-			b.keying = wrap
 			b.outcomes = storeOf(wrap)
 		}
 	}

@@ -85,7 +85,9 @@ type dispatchState struct {
 func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply Reply, err error) {
 	c := Command{}
 	defer b.recoverPanic(ctx, &c, &err)
-	if request := origin.From(ctx); request != nil {
+	if request, err := origin.From(ctx); err != nil {
+		return Reply{}, err
+	} else if request != nil {
 		return b.sendInRequest(ctx, request, payload, opts)
 	}
 	inherited := ctx
@@ -149,8 +151,10 @@ func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (com
 	if err != nil {
 		return Command{}, err
 	}
-	if request := origin.From(ctx); request != nil && generated {
-		request.NoteUnkeyed()
+	if request, err := origin.From(ctx); err != nil {
+		return Command{}, err
+	} else if request != nil && request.Keys.HasKey() && generated {
+		return Command{}, fmt.Errorf("bus: command %s would ignore the request's idempotency key, so a retry would repeat it: %s", quoteShort(c.Type), origin.NameRemedy)
 	}
 	if generated { // a store with tenants then keeps the ID
 		c.ID = tenancy.TagID(c.Metadata.Tenant, c.ID)

@@ -11,9 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
@@ -25,20 +23,28 @@ func (b *Bus) sendInRequest(ctx context.Context, request *origin.Request, payloa
 	for _, opt := range opts {
 		opt(&given)
 	}
-	switch err = request.Check(payload); {
-	case err != nil:
-	case given.Key != "" || given.ID != uuid.Nil:
-		reply, err = b.Send(ctx, payload, opts...)
-	default:
-		reply, err = b.sendNumbered(ctx, request.Keys, payload, opts)
+	send := func(expected *eventstore.ExpectedVersion) (err error) {
+		opts := opts
+		if expected != nil {
+			opts = append(slices.Clip(opts), IfVersion(*expected))
+		}
+		if given.ID == uuid.Nil && request.Keys.Covers(given.Key) {
+			reply, err = b.sendUnder(ctx, request.Keys, given.Key, payload, opts)
+		} else {
+			reply, err = b.Send(ctx, payload, opts...)
+		}
+		return err
+	}
+	if err = request.Check(payload); err == nil {
+		err = request.Conditional(ctx, given.Expected != nil, send)
 	}
 	return reply, end(origin.Ending{
 		Err: err, Stream: reply.Stream, Token: reply.Token, Repeated: reply.Repeated, Refused: reply.Refused, Stored: reply.Stored, Code: reply.Code,
 	})
 }
 
-// sendNumbered sends a command under one of keys.
-func (b *Bus) sendNumbered(ctx context.Context, keys *origin.Keys, payload any, opts []SendOption) (reply Reply, err error) {
+// sendUnder sends a command under one of keys. given is the key that its sender has passed.
+func (b *Bus) sendUnder(ctx context.Context, keys *origin.Keys, given string, payload any, opts []SendOption) (reply Reply, err error) {
 	// The fixed key keeps the target the same in each attempt, also if it is derived from the key.
 	c, r, _, err := b.newCommand(ctx, payload, append(slices.Clip(opts), WithKey("-")))
 	if err != nil {
@@ -53,12 +59,12 @@ func (b *Bus) sendNumbered(ctx context.Context, keys *origin.Keys, payload any, 
 	}
 	var sendErr error
 	err = keys.Send(ctx, origin.Command{
-		Series: series, Type: c.Type, Target: c.Target,
-		Send: func(key string) (origin.State, error) {
+		Key: given, Series: series, Type: c.Type, Target: c.Target,
+		Send: func(ctx context.Context, key string) (origin.State, error) {
 			reply, sendErr = b.Send(ctx, payload, append(slices.Clip(opts), WithKey(key))...)
 			return stateOfKey(key, reply, sendErr), sendErr
 		},
-		IsUsed: func(key string) (bool, error) { return b.isUsed(ctx, c, r, key) },
+		Place: origin.Place{Store: b.outcomes, Scope: c.Scope, Tenant: c.Metadata.Tenant},
 	})
 	if err != nil && sendErr != nil && !errors.Is(err, sendErr) {
 		reply = Reply{}
@@ -72,31 +78,12 @@ func stateOfKey(key string, reply Reply, err error) origin.State {
 	switch {
 	case isReused && reused.Key == key:
 		return origin.Other
-	case err == nil, reply.Stored, errors.Is(err, ErrExpired), errors.Is(err, ErrDuplicate):
+	case errors.Is(err, ErrDuplicate), reply.Repeated && (err == nil || reply.Stored):
+		return origin.Repeated
+	case err == nil, reply.Stored, errors.Is(err, ErrExpired):
 		return origin.Own
 	case reply.Refused, errors.Is(err, ErrInvalidCommand), errors.Is(err, ErrForbidden), errors.Is(err, aggregate.ErrVersion):
 		return origin.Free
 	}
 	return origin.Unknown
-}
-
-// isUsed reports whether key has an outcome in the scope of c.
-func (b *Bus) isUsed(ctx context.Context, c Command, r *route, key string) (used bool, err error) {
-	if b.keying == nil || r.withoutKey {
-		return false, nil
-	}
-	c.Key, c.state = key, &dispatchState{bus: b, route: r, base: ctx}
-	_, err = b.keying(func(ctx context.Context, c *Command) (Reply, error) {
-		store := c.state.outcomes
-		c.state.duplicate = true // the key is not meant to be used
-		tenant, err := ability.Of(store).Tenant(ctx)
-		if err == nil {
-			_, used, err = store.FirstOutcome(ctx, eventstore.Claim{Scope: tenancy.Scope(tenant, c.Scope), Key: key})
-		}
-		return Reply{}, err
-	})(c.withMetadata(ctx), &c)
-	if errors.Is(err, eventstore.ErrReusedKey) {
-		return true, nil
-	}
-	return used, err
 }

@@ -2,6 +2,7 @@ package commandhttp
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -23,11 +24,13 @@ type API struct {
 	mux     *http.ServeMux
 	waiting chan struct{} // semaphore for the requests that wait for a token or an operation
 	streams streamLimiter
-	ignored ignoredTokens
-	dropped ignoredTokens   // see [request.reportDropped]
+	late    routeCounts     // see [request.reportLateToken]
+	dropped routeCounts     // see [request.reportDropped]
 	reached atomic.Int64    // see [API.noteReached]
 	closing context.Context // cancelled by Close
 	cancel  context.CancelFunc
+
+	ownLogger *slog.Logger // Config.Logger without its default
 }
 
 // New returns an API, or an error that lists every invalid field of cfg. The API starts with these routes:
@@ -52,15 +55,13 @@ func New(cfg Config) (*API, error) {
 	}
 	logger := cfg.Logger
 	cfg = cfg.withDefaults()
-	a := &API{cfg: cfg, mux: http.NewServeMux(), waiting: make(chan struct{}, cfg.Waiting)}
+	a := &API{cfg: cfg, mux: http.NewServeMux(), waiting: make(chan struct{}, cfg.Waiting), ownLogger: logger}
 	a.closing, a.cancel = context.WithCancel(context.Background())
-	a.ignored = ignoredTokens{logger: logger, routes: map[string]ignoredCount{}}
-	a.dropped = ignoredTokens{routes: map[string]ignoredCount{}}
 	a.streams = streamLimiter{maxTotal: cfg.Streams, maxPerScope: cfg.StreamsEach, byScope: make(map[string]int)}
 	a.handle("GET "+cfg.Prefix+"/problems", cfg.Problems.serveList)
 	a.handle("GET "+cfg.Prefix+"/problems/{name}", cfg.Problems.serveOne)
 	if cfg.Operations != nil {
-		a.handleAdmitted("GET "+a.operationPath("{id}"), admission.Normal, false, a.serveOperation)
+		a.handleAdmitted("GET "+a.operationPath("{id}"), admission.Normal, a.serveOperation)
 	}
 	return a, nil
 }
@@ -81,11 +82,10 @@ type handler func(http.ResponseWriter, *http.Request) error
 // handle registers a route. Like [http.ServeMux.Handle], it panics if the pattern is invalid or conflicts with another.
 func (a *API) handle(pattern string, h handler) { a.mux.Handle(pattern, a.adapt(h)) }
 
-// handleAdmitted registers a route whose requests hold an admission slot while serve runs. Unless public is true, they
-// are authenticated first.
-func (a *API) handleAdmitted(pattern string, class admission.Class, public bool, serve func(*request, http.ResponseWriter) error) {
+// handleAdmitted registers a route whose requests hold an admission slot while serve runs. They are authenticated first.
+func (a *API) handleAdmitted(pattern string, class admission.Class, serve func(*request, http.ResponseWriter) error) {
 	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
-		req, err := a.begin(r, class, public)
+		req, err := a.begin(r, class, false)
 		if err != nil {
 			return err
 		}
@@ -99,7 +99,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	t := &trackingWriter{ResponseWriter: w}
 	t.Header().Set("Cache-Control", "no-store")
 	t.Header().Set("X-Content-Type-Options", "nosniff")
-	exposeHeaders(t.Header(), r)
+	setProtocolHeaders(t.Header(), r)
 	defer func() {
 		switch v := recover(); v {
 		case nil:
@@ -131,7 +131,9 @@ func (a *API) adapt(h handler) http.HandlerFunc {
 		if t, ok := w.(*trackingWriter); ok && t.wrote {
 			panic(http.ErrAbortHandler)
 		}
-		a.writeProblem(w, p)
+		if !a.writeReplay(w, err) {
+			a.writeProblem(w, p)
+		}
 	}
 }
 

@@ -2,7 +2,10 @@ package commandhttp
 
 import (
 	"bytes"
-	"encoding/json"
+	"cmp"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -10,11 +13,8 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
@@ -77,34 +77,30 @@ func (req *request) checkNoBody(w http.ResponseWriter) error {
 	return nil
 }
 
-// DecodeJSON decodes a body that holds exactly one JSON value. It rejects null and unknown fields. Its error is a
-// [*Problem] that describes the mistake and becomes a 400 response. A Problem from an UnmarshalJSON method is returned
-// unchanged.
+// bodyOptions read the types of a program as encoding/json does, but accept no text whose meaning is in doubt.
+var bodyOptions = json.JoinOptions(jsonv1.DefaultOptionsV1(), jsonv1.ReportErrorsWithLegacySemantics(false),
+	json.RejectUnknownMembers(true), jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false))
+
+// DecodeJSON decodes a body that holds exactly one JSON value. It rejects null, unknown and repeated fields, and invalid
+// Unicode. Its error is a [*Problem] that describes the mistake and becomes a 400 response. A Problem from an unmarshal
+// method is returned unchanged.
 func DecodeJSON[C any](body []byte) (C, error) {
 	var out C
-	if string(bytes.TrimSpace(body)) == "null" { // null would decode to the zero command
+	switch string(bytes.TrimSpace(body)) {
+	case "":
+		return out, &Problem{Kind: kindSyntax, Detail: "the body is empty", Remedy: "send JSON"}
+	case "null": // it would decode to the zero command
 		return out, &Problem{Kind: kindSyntax, Detail: "the body is null", Remedy: "send a JSON object with the fields of the command"}
 	}
-	d := json.NewDecoder(bytes.NewReader(body))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&out); err != nil {
-		return out, decodeProblem(err)
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return out, &Problem{Kind: kindSyntax, Detail: "there is extra data after the JSON value", Remedy: "send one value"}
+	if err := json.Unmarshal(body, &out, bodyOptions); err != nil {
+		return out, cmp.Or(checkEscapes(body), decodeProblem(err))
 	}
 	return out, nil
 }
 
-// withArticle turns encoding/json's name of a value type into a phrase, such as "an array".
-func withArticle(typeName string) string {
-	switch typeName {
-	case "bool":
-		return "a boolean"
-	case "array", "object":
-		return "an " + typeName
-	}
-	return "a " + typeName
+// kindNames has a phrase for the first byte of each kind of JSON value.
+var kindNames = map[jsontext.Kind]string{
+	'n': "null", 'f': "a boolean", 't': "a boolean", '"': "a string", '0': "a number", '{': "an object", '[': "an array",
 }
 
 // describeJSONType describes the JSON values that decode into t.
@@ -138,29 +134,37 @@ func describeJSONType(t reflect.Type) string {
 }
 
 func decodeProblem(err error) error {
-	var problem *Problem
-	var typeErr *json.UnmarshalTypeError
-	switch {
-	case errors.As(err, &problem): // from an UnmarshalJSON method
-		return problem
-	case errors.As(err, &typeErr):
-		typeName, literal, _ := strings.Cut(typeErr.Value, " ")
-		p := &Problem{
-			Kind: kindSyntax, Field: Shorten(typeErr.Field), Detail: withArticle(typeName) + " is not valid here", Remedy: "write " + describeJSONType(typeErr.Type),
-		}
-		if literal != "" {
-			p.Detail = "the number " + Shorten(literal) + " does not fit"
-		}
+	if p, ok := errors.AsType[*Problem](err); ok { // from an unmarshal method
 		return p
-	case errors.Is(err, io.EOF):
-		return &Problem{Kind: kindSyntax, Detail: "the body is empty", Remedy: "send JSON"}
-	case errors.As(err, new(*json.SyntaxError)), errors.Is(err, io.ErrUnexpectedEOF):
-		return &Problem{Kind: kindSyntax, Detail: "the body is not valid JSON: " + err.Error(), Remedy: "send JSON"}
 	}
-	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-		return &Problem{Kind: kindSyntax, Field: Shorten(strings.Trim(name, `"`)), Detail: "there is no such member", Remedy: "remove it, or check its spelling"}
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		if errors.Is(err, jsontext.ErrDuplicateName) {
+			return &Problem{Kind: kindSyntax, Field: fieldAt(syntax.JSONPointer), Detail: "the member appears more than once", Remedy: "send it once"}
+		}
+		return &Problem{Kind: kindSyntax, Detail: "the body is not valid JSON: " + Shorten(syntax.Err.Error()), Remedy: "send one JSON value"}
 	}
-	return &Problem{Kind: kindSyntax, Detail: Shorten(strings.TrimPrefix(err.Error(), "json: ")), Remedy: "use the format that the API documents"}
+	wrong, ok := errors.AsType[*json.SemanticError](err)
+	if !ok {
+		return err
+	}
+	p := &Problem{Kind: kindSyntax, Field: fieldAt(wrong.JSONPointer), Remedy: "write " + describeJSONType(wrong.GoType)}
+	switch {
+	case errors.Is(err, json.ErrUnknownName):
+		p.Field = Shorten(wrong.JSONPointer.LastToken())
+		p.Detail, p.Remedy = "there is no such member", "remove it, or check its spelling"
+	case wrong.JSONKind == '0' && len(wrong.JSONValue) > 0:
+		p.Detail = "the number " + Shorten(string(wrong.JSONValue)) + " does not fit"
+	case wrong.Err == nil, wrong.JSONKind != '"' && describeJSONType(wrong.GoType) == "a string":
+		p.Detail = cmp.Or(kindNames[wrong.JSONKind], "the value") + " is not valid here"
+	default:
+		p.Detail, p.Remedy = Shorten(wrong.Err.Error()), "use the format that the API documents"
+	}
+	return p
+}
+
+// fieldAt returns the path of a member with dots, such as "lines.0.count".
+func fieldAt(pointer jsontext.Pointer) string {
+	return Shorten(strings.Join(slices.Collect(pointer.Tokens()), "."))
 }
 
 // An event can store any string, but a view cannot store NUL or invalid UTF-8. The API rejects such text before the
@@ -175,49 +179,30 @@ func invalidTextProblem(field string) *Problem {
 // checkEscapes rejects a JSON body with an escaped NUL, or with half a surrogate pair, which decoders replace with
 // U+FFFD.
 func checkEscapes(body []byte) error {
-	for at := 0; ; {
-		next := bytes.IndexByte(body[min(at, len(body)):], '\\')
-		if next < 0 {
+	lenient := jsontext.AllowDuplicateNames(true)
+	if !bytes.Contains(body, []byte(`\u`)) || !jsontext.Value(body).IsValid(lenient, jsontext.AllowInvalidUTF8(true)) {
+		return nil
+	}
+	d := jsontext.NewDecoder(bytes.NewReader(body), lenient)
+	for {
+		token, err := d.ReadToken()
+		if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+			return invalidTextProblem(outerMember(syntax.JSONPointer))
+		} else if err != nil { // the end of the body
 			return nil
 		}
-		at += next
-		r := escapeAt(body, at)
-		switch {
-		case r == 0, utf16.IsSurrogate(r) && utf16.DecodeRune(r, escapeAt(body, at+6)) == unicode.ReplacementChar:
-			return invalidTextProblem(memberAt(body, at))
-		case utf16.IsSurrogate(r):
-			at += 12
-		default:
-			at += 2
+		if token.Kind() == '"' && strings.ContainsRune(token.String(), 0) {
+			return invalidTextProblem(outerMember(d.StackPointer()))
 		}
 	}
 }
 
-// escapeAt returns the code unit of a \uXXXX escape at an offset, or -1.
-func escapeAt(body []byte, at int) rune {
-	if at+6 > len(body) || body[at] != '\\' || body[at+1] != 'u' {
-		return -1
+// outerMember returns the name of the top-level member that contains pointer, or "".
+func outerMember(pointer jsontext.Pointer) string {
+	for name := range pointer.Tokens() {
+		return name
 	}
-	unit, err := strconv.ParseUint(string(body[at+2:at+6]), 16, 16)
-	if err != nil {
-		return -1
-	}
-	return rune(unit)
-}
-
-// memberAt returns the name of the top-level member that contains an offset, or "" if body is not an object.
-func memberAt(body []byte, at int) string {
-	d := json.NewDecoder(bytes.NewReader(body))
-	if first, err := d.Token(); err != nil || first != json.Delim('{') {
-		return ""
-	}
-	for {
-		token, _ := d.Token()
-		name, ok := token.(string)
-		if !ok || d.Decode(new(json.RawMessage)) != nil || d.InputOffset() > int64(at) {
-			return name
-		}
-	}
+	return ""
 }
 
 // invalidField returns a problem for a query parameter or header that contains NUL or invalid UTF-8, or nil if all are

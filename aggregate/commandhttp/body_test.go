@@ -36,6 +36,10 @@ func TestDecodeJSONDescribesTypeErrors(t *testing.T) {
 		`{"Object":[]}`:      "Object: an array is not valid here: write an object",
 		`{"ID":1}`:           "ID: a number is not valid here: write a string",
 		`{"Inner":{"N":""}}`: "Inner.N: a string is not valid here: write an integer of at most 64 bits",
+		`{"Int":1,"int":2}`:  "int: the member appears more than once: send it once",
+		`{"Inner":{"M":1}}`:  "M: there is no such member: remove it, or check its spelling",
+		`{"Text":"\ud83d"}`:  "Text: the text has a NUL character or is not valid Unicode: remove the character, or encode binary data as base64",
+		`{"ID":"1"}`:         "ID: invalid UUID length: 1: use the format that the API documents",
 		`[]`:                 ": an array is not valid here: write an object",
 	} {
 		_, err := DecodeJSON[body]([]byte(text))

@@ -24,8 +24,11 @@ import (
 // Precondition says how a command endpoint treats the headers If-Match and If-None-Match.
 //
 // If-Match: "v7" requires the stream to be at version 7. A list requires one of its versions, and * requires the stream
-// to exist. If-None-Match: * requires that it does not exist. A weak tag never matches. A failed precondition gets 412.
-// A duplicate request gets its first response, without another check.
+// to exist. If-None-Match: * requires that it does not exist. A failed precondition gets 412. A duplicate request
+// gets its first response, without another check.
+//
+// The weak tag W/"v7" matches too, which departs from RFC 9110. A compressing proxy weakens the tags that it passes on,
+// and the tag names a version, whatever the encoding.
 type Precondition int
 
 const (
@@ -112,7 +115,7 @@ func Command[C any](a *API, pattern string, e Endpoint[C]) {
 	if e.Decode == nil {
 		e.Decode = DecodeJSON[C]
 	}
-	a.handleAdmitted(pattern, e.Class, false, e.serve)
+	a.handleAdmitted(pattern, e.Class, e.serve)
 }
 
 // commandHeaders holds the parsed headers of a command request, and the preferences honoured so far.
@@ -179,16 +182,22 @@ func (e Endpoint[C]) execute(req *request, w http.ResponseWriter) error {
 	// A queued command holds only one expected version, so a list of versions is executed synchronously.
 	if headers.prefer.respondAsync && req.api.cfg.Operations != nil && len(headers.versions) < 2 {
 		reads.end()
-		return e.enqueue(req, w, headers, c, filled, opts, reads)
+		return e.enqueue(req, w, headers, c, filled, opts)
 	}
 	ctx, cancel := req.workContext(reads)
 	defer cancel()
 	ctx = covered.With(ctx, &req.carried.done)
 	judge := &clientJudge[C]{api: req.api, endpoint: &e, command: c}
 	var reply bus.Reply
-	err = filled.send(func(mask bus.SendOption) (err error) {
-		reply, err = req.send(instrument.WithJudge(ctx, judge), c, append(slices.Clip(opts), mask), headers.versions)
-		return err
+	err = filled.send(func(mask bus.SendOption) error {
+		return headers.versions.try(func(expected *eventstore.ExpectedVersion) (err error) {
+			opts := append(slices.Clip(opts), mask)
+			if expected != nil {
+				opts = append(opts, bus.IfVersion(*expected))
+			}
+			reply, err = req.api.cfg.Bus.Send(instrument.WithJudge(ctx, judge), c, opts...)
+			return err
+		})
 	})
 	reads.end()
 	if err != nil {
@@ -197,13 +206,12 @@ func (e Endpoint[C]) execute(req *request, w http.ResponseWriter) error {
 		}
 		return judge.explainFailure(reply, err)
 	}
-	reads.reportIfIgnored(noRead)
 	return e.writeReply(req, w, c, reply)
 }
 
 // isReplay reports whether a command has ended with a stored outcome.
 func isReplay(reply bus.Reply, err error) bool {
-	return reply.Repeated || isAny(err, aggregate.ErrRefused, aggregate.ErrExpired)
+	return reply.Repeated || isAny(err, aggregate.ErrRefused, aggregate.ErrExpired, aggregate.ErrDuplicate)
 }
 
 // handlerError marks the error of a custom handler, which may be a refusal that the program has not declared.
@@ -231,27 +239,6 @@ func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, fill
 		}
 	}
 	return c, filled, checkEscapes(body)
-}
-
-// send sends a command with the first expected version. On a mismatch, it retries if the stream's actual version is
-// also in the list.
-func (req *request) send(ctx context.Context, c any, opts []bus.SendOption, versions expectedVersions) (reply bus.Reply, err error) {
-	if len(versions) == 0 {
-		return req.api.cfg.Bus.Send(ctx, c, opts...)
-	}
-	for i := range versions { // bounded, in case the stream keeps changing
-		reply, err = req.api.cfg.Bus.Send(ctx, c, append(slices.Clip(opts), bus.IfVersion(versions[i]))...)
-		mismatch, ok := errors.AsType[*aggregate.VersionError](err)
-		if !ok {
-			return reply, err
-		}
-		next := slices.Index(versions, eventstore.Exactly(mismatch.Have))
-		if next <= i {
-			return reply, err
-		}
-		versions[i+1], versions[next] = versions[next], versions[i+1]
-	}
-	return reply, err
 }
 
 // explainError prepares the error of a failed command for [API.toProblem].
@@ -306,8 +293,7 @@ func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply 
 
 // enqueue queues the command and responds with 202 and the URL of its operation. If the client asked to wait and the
 // command finishes in time, it responds with the command's result instead.
-func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, filled filledTimes, opts []bus.SendOption,
-	reads *tokenReads) error {
+func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, filled filledTimes, opts []bus.SendOption) error {
 	// Reject an invalid command now, as a synchronous request would, unless it is a duplicate.
 	var invalid error
 	if err := validation.Check(&c); err != nil {
@@ -332,10 +318,6 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 			return cmp.Or(invalid, err)
 		}
 		id, err = req.api.enqueueUnlessInvalid(ctx, prepared, invalid)
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		if err == nil && !req.api.cfg.Bus.RouteInfo(prepared.Type).Pure {
-			reads.reportIfIgnored(queuedHandler)
-		}
 		return err
 	})
 	if err != nil {

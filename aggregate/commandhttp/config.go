@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// Config configures an [API]. Only Bus is required.
+// Config configures an [API]. Only Bus and Caller are required.
 type Config struct {
 	// Bus executes the commands. Idempotency keys need the [bus.Idempotent] middleware, which an App always has. A
 	// duplicate of a running request waits for it and holds a slot of Gate. With [bus.TellIfRunning] it gets 409 instead.
@@ -22,7 +22,7 @@ type Config struct {
 	Gate *admission.Gate
 	// Caller authenticates a request. [ErrUnauthenticated] becomes 401, [bus.ErrForbidden] becomes 403, a [*Problem] is
 	// sent as it is, and an unknown error becomes 500. Caller must not read the body. It runs before Gate, so it must be
-	// cheap or limit its own concurrency. By default all requests are anonymous and share one scope.
+	// cheap or limit its own concurrency. An API without users sets it to [Anonymous].
 	Caller func(*http.Request) (Caller, error)
 	// Operations queues the commands of requests with Prefer: respond-async, and backs GET /operations/{id}. By default
 	// all commands run synchronously.
@@ -85,6 +85,10 @@ func (c Config) validate() error {
 	if c.Bus == nil {
 		errs = append(errs, errors.New("commandhttp: Config.Bus is nil: pass App.Bus() or another bus with handlers"))
 	}
+	if c.Caller == nil {
+		errs = append(errs, errors.New("commandhttp: Config.Caller is nil, so users would share their idempotency keys: "+
+			"set it to your authentication, or write Caller: commandhttp.Anonymous"))
+	}
 	if c.Prefix != "" && (c.Prefix[0] != '/' || strings.HasSuffix(c.Prefix, "/") || strings.ContainsAny(c.Prefix, "{} ")) {
 		errs = append(errs, fmt.Errorf("commandhttp: Config.Prefix: %q is not a valid prefix: use a path such as \"/v1\"", c.Prefix))
 	}
@@ -106,9 +110,6 @@ func (c Config) validate() error {
 func (c Config) withDefaults() Config {
 	if c.Problems == nil {
 		c.Problems = NewProblems("")
-	}
-	if c.Caller == nil {
-		c.Caller = func(*http.Request) (Caller, error) { return Caller{}, nil }
 	}
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.MaxPatience = cmp.Or(c.MaxPatience, 30*time.Second)

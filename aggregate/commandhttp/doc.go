@@ -17,7 +17,8 @@
 //		Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[Seat], error) {
 //			return seats.Load(ctx, r.PathValue("seat"))
 //		},
-//		Version: func(s aggregate.Loaded[Seat]) eventstore.Version { return s.Version },
+//		Version:  func(s aggregate.Loaded[Seat]) eventstore.Version { return s.Version },
+//		SQLReads: commandhttp.NoSQL,
 //	})
 //	server := &http.Server{Addr: "localhost:8080", Handler: api, ReadHeaderTimeout: 5 * time.Second, WriteTimeout: time.Minute}
 //	server.RegisterOnShutdown(api.Close)

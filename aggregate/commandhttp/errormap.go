@@ -90,6 +90,8 @@ func protocolProblem(err error) *Problem {
 		return &Problem{Kind: kindOverloaded, RetryAfter: time.Second}
 	case errors.Is(err, eventstore.ErrReusedKey):
 		return &Problem{Kind: kindKeyUsed, Field: KeyHeader}
+	case errors.Is(err, bus.ErrDuplicate):
+		return &Problem{Kind: kindExists, Title: "The request has already taken effect", Rule: "duplicate", Remedy: "do not send it again"}
 	case errors.Is(err, eventstore.ErrInProgress):
 		return &Problem{Kind: kindInProgress, Field: KeyHeader, RetryAfter: time.Second}
 	case errors.Is(err, bus.ErrExpired):

@@ -3,12 +3,14 @@ package commandhttp
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"math"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 )
 
@@ -35,10 +37,11 @@ type entityTag struct {
 	text string // including the quotes
 }
 
-// version returns the stream version of a tag that [ETag] produced. It reports false for any other tag.
+// version returns the stream version of a tag that [ETag] produced, even if a proxy has weakened it. It reports false
+// for any other tag.
 func (t entityTag) version() (eventstore.Version, bool) {
 	digits, hasPrefix := strings.CutPrefix(t.text, `"v`)
-	if t.weak || !hasPrefix {
+	if !hasPrefix {
 		return 0, false
 	}
 	n, err := strconv.ParseInt(strings.TrimSuffix(digits, `"`), 10, 64)
@@ -53,13 +56,16 @@ type tagList struct {
 	tags    []entityTag
 }
 
-// matches reports whether the list contains the current tag. Weak tags match only if allowWeak is true (RFC 9110,
-// section 8.8.3.2). An empty current tag means that the resource does not exist.
+// matches reports whether the list contains the current tag. A weak tag matches only if allowWeak is true (RFC 9110,
+// section 8.8.3.2), or if it is a version. An empty current tag means that the resource does not exist.
 func (l tagList) matches(current string, allowWeak bool) bool {
 	if current == "" {
 		return false
 	}
-	return l.any || slices.ContainsFunc(l.tags, func(t entityTag) bool { return t.text == current && (allowWeak || !t.weak) })
+	return l.any || slices.ContainsFunc(l.tags, func(t entityTag) bool {
+		_, isVersion := t.version()
+		return t.text == current && (allowWeak || !t.weak || isVersion)
+	})
 }
 
 func parseConditions(h http.Header) (match, noneMatch tagList, err error) {
@@ -139,6 +145,27 @@ const impossibleVersion = eventstore.Version(math.MaxInt64 >> 1)
 
 // expectedVersions lists the stream versions at which a command may run.
 type expectedVersions []eventstore.ExpectedVersion
+
+// try calls write with the first version, or with nil if there is none. After a mismatch, it calls write again if the
+// stream's actual version is also in the list.
+func (versions expectedVersions) try(write func(*eventstore.ExpectedVersion) error) (err error) {
+	if len(versions) == 0 {
+		return write(nil)
+	}
+	for i := range versions { // bounded, in case the stream keeps changing
+		err = write(new(versions[i]))
+		mismatch, ok := errors.AsType[*aggregate.VersionError](err)
+		if !ok {
+			return err
+		}
+		next := slices.Index(versions, eventstore.Exactly(mismatch.Have))
+		if next <= i {
+			return err
+		}
+		versions[i+1], versions[next] = versions[next], versions[i+1]
+	}
+	return err
+}
 
 // parseExpectedVersions parses the preconditions of a command request. It rejects a precondition that it cannot
 // enforce, because the client relies on it.

@@ -25,7 +25,7 @@ func Example() {
 		seats := daybook.Aggregate(app, seatType)
 		daybook.Command(app, "seat.take", seats, Take.Decide)
 
-		api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+		api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Caller: commandhttp.Anonymous})
 		if err != nil {
 			return err
 		}
@@ -35,6 +35,7 @@ func Example() {
 			IfMatch: commandhttp.Optional,
 		})
 		commandhttp.Query(api, "GET /seats/{seat}", commandhttp.Read[aggregate.Loaded[Seat]]{
+			SQLReads: commandhttp.NoSQL,
 			Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[Seat], error) {
 				return seats.Load(ctx, r.PathValue("seat"))
 			},

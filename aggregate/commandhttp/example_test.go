@@ -55,7 +55,7 @@ func Example_withoutApp() {
 	bus.HandleAggregate(commands, takeType, seats, func(c Take) string { return c.Seat }, Take.Decide)
 
 	api, err := commandhttp.New(commandhttp.Config{
-		Bus: commands,
+		Bus: commands, Caller: commandhttp.Anonymous,
 		Problems: commandhttp.NewProblems("https://api.example.com/problems/", commandhttp.ProblemType{
 			Name: "taken", Status: http.StatusConflict, Title: "The seat is taken", Remedy: "choose another seat", For: ErrTaken, Code: "taken",
 		}),
@@ -69,6 +69,7 @@ func Example_withoutApp() {
 		Location: func(_ *http.Request, c Take, _ bus.Reply) string { return "/seats/" + c.Seat },
 	})
 	commandhttp.Query(api, "GET /seats/{seat}", commandhttp.Read[aggregate.Loaded[Seat]]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[Seat], error) {
 			return seats.Load(ctx, r.PathValue("seat"))
 		},

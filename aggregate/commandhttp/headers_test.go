@@ -96,9 +96,9 @@ func TestParseExpectedVersions(t *testing.T) {
 		{none: `*`, rule: Required, want: expectedVersions{eventstore.NoStream}},
 		{none: `"v7"`, rule: Optional, kind: kindSyntax},
 		{match: `"v7"`, none: `*`, rule: Optional, want: expectedVersions{never}},
-		{match: `W/"v7"`, rule: Optional, want: expectedVersions{never}},
+		{match: `W/"v7"`, rule: Optional, want: expectedVersions{eventstore.Exactly(7)}},
 		{match: `"v07", "x", "v0", "v-1", "v+1", "v99999999999999999999", "b7"`, rule: Optional, want: expectedVersions{never}},
-		{match: `"v3", W/"v4", "v5"`, rule: Optional, want: expectedVersions{eventstore.Exactly(3), eventstore.Exactly(5)}},
+		{match: `"v3", W/"v4", "v5"`, rule: Optional, want: expectedVersions{eventstore.Exactly(3), eventstore.Exactly(4), eventstore.Exactly(5)}},
 		{match: `"`, rule: Optional, kind: kindSyntax},
 		{none: `"`, rule: Optional, kind: kindSyntax},
 	} {

@@ -254,6 +254,7 @@ func (f *fixture) addEndpoints() {
 	commandhttp.Command(f.api, "POST /anything", commandhttp.Endpoint[scripted]{Class: admission.Bulk})
 	commandhttp.Command(f.api, "POST /homeless", commandhttp.Endpoint[unhandled]{})
 	commandhttp.Query(f.api, "GET /accounts/{id}", commandhttp.Read[aggregate.Loaded[account]]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[account], error) {
 			return f.accounts.Load(ctx, r.PathValue("id"))
 		},
@@ -264,7 +265,8 @@ func (f *fixture) addEndpoints() {
 		},
 	})
 	commandhttp.Query(f.api, "GET /total", commandhttp.Read[map[string]int]{
-		Load: func(context.Context, *http.Request) (map[string]int, error) { return map[string]int{"total": 1}, nil },
+		SQLReads: commandhttp.NoSQL,
+		Load:     func(context.Context, *http.Request) (map[string]int, error) { return map[string]int{"total": 1}, nil },
 	})
 	commandhttp.Handle(f.api, "GET /healthz", commandhttp.Plain{
 		Class: admission.Operator, Public: true,

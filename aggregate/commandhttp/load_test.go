@@ -187,6 +187,7 @@ func TestSlowReaderHoldsNoSlot(t *testing.T) {
 	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
 	loaded := make(chan struct{})
 	commandhttp.Query(f.api, "GET /large", commandhttp.Read[string]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(context.Context, *http.Request) (string, error) {
 			close(loaded)
 			return strings.Repeat("x", 16<<20), nil

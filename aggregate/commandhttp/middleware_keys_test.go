@@ -21,7 +21,7 @@ var errInterrupted = errors.New("the handler was interrupted")
 // does so under a name, and "!" interrupts the request. The handler goes on after the steps "refused" and "invalid".
 func serveSteps(t testing.TB) *fixture {
 	f := newUnservedFixture(t, nil)
-	f.serveRoute(t, commandhttp.Routes{}, func(_ http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(_ http.ResponseWriter, r *http.Request) error {
 		ctx := r.Context()
 		for step := range strings.SplitSeq(r.URL.Path[1:], "/") {
 			var err error
@@ -53,18 +53,18 @@ func TestRetryOfSeveralCommands(t *testing.T) {
 		status       int
 		replayed     bool
 		a, b, c      int64
-		finding      string
 	}{
-		"the same":                {"a/b/a", "a/b/a", 200, true, 2, 1, 0, ""},
-		"interrupted":             {"a/a/!", "a/a/a/b", 200, false, 3, 1, 0, ""},
-		"in another order":        {"a/b/c", "c/a/b", 200, true, 1, 1, 1, "commands-vary"},
-		"reordered, then missing": {"a/b/!", "b/a/c", 200, false, 1, 1, 1, "commands-vary"},
-		"missing, then reordered": {"a/b/!", "a/c/b", 422, false, 1, 1, 0, "commands-vary"},
-		"another request":         {"a/b", "c", 422, false, 1, 1, 0, ""},
-		"after a refusal":         {"refused/a/!", "refused/a/b", 200, false, 1, 1, 0, ""},
-		"after an invalid one":    {"invalid/a/!", "invalid/a/b", 200, false, 1, 1, 0, ""},
-		"named":                   {"named-a/named-b/!", "named-c/named-b", 200, false, 1, 1, 1, ""},
-		"named among numbered":    {"a/named-b/a/!", "named-c/a/a/named-b", 200, false, 2, 1, 1, ""},
+		"the same":                {"a/b/a", "a/b/a", 200, true, 2, 1, 0},
+		"interrupted":             {"a/a/!", "a/a/a/b", 200, false, 3, 1, 0},
+		"in another order":        {"a/b/c", "c/a/b", 200, true, 1, 1, 1},
+		"reordered, then missing": {"a/b/!", "b/a/c", 200, false, 1, 1, 1},
+		"missing, then reordered": {"a/b/!", "a/c/b", 422, false, 1, 1, 0},
+		"another request":         {"a/b", "c", 422, false, 1, 1, 0},
+		"after a refusal":         {"refused/a/!", "refused/a/b", 200, false, 1, 1, 0},
+		"after an invalid one":    {"invalid/a/!", "invalid/a/b", 200, false, 1, 1, 0},
+		"named":                   {"named-a/named-b/!", "named-c/named-b", 200, false, 1, 1, 1},
+		"one name twice":          {"named-a/named-b/!", "named-a/named-b/named-a", 200, false, 2, 1, 0},
+		"named among numbered":    {"a/named-b/a/!", "named-c/a/a/named-b", 200, false, 2, 1, 1},
 	} {
 		for _, key := range []string{withKey, withKey + strings.Repeat("k", 254)} {
 			t.Run(name, func(t *testing.T) {
@@ -77,7 +77,6 @@ func TestRetryOfSeveralCommands(t *testing.T) {
 					t.Errorf("replayed: got %t, want %t", replayed, c.replayed)
 				}
 				f.wantBalances(t, map[string]int64{"a": c.a, "b": c.b, "c": c.c})
-				f.wantFinding(t, c.finding)
 			})
 		}
 	}
@@ -117,7 +116,7 @@ func TestConcurrentCommandsOfARequestTakeEffectOnce(t *testing.T) {
 	t.Parallel()
 	f := newUnservedFixture(t, nil)
 	ids := strings.Split("abcdefgh", "")
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 		errs := make([]error, len(ids))
 		var all sync.WaitGroup
 		for i, id := range ids {
@@ -149,7 +148,7 @@ func TestNoOtherCommandFollowsAFault(t *testing.T) {
 		_, err := f.accounts.Handle(ctx, "a", deposit{Cents: 1}.Decide)
 		return bus.Reply{}, err
 	})
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 		if _, err := f.bus.Send(r.Context(), flaky{}); err != nil && r.URL.Path == "/insists" {
 			_, _ = f.bus.Send(r.Context(), flaky{})
 		}
@@ -170,7 +169,7 @@ func TestHandlerOfACommandDoesNotTakeTheRequestsKeys(t *testing.T) {
 		outer, _ := bus.CommandFrom(ctx)
 		return f.bus.Send(ctx, deposit{ID: "inner", Cents: 1}, bus.WithKey(outer.Key+"/inner"))
 	}
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 		_, err := f.bus.Send(r.Context(), scripted{})
 		return errors.Join(err, f.depositTo("a")(w, r))
 	})

@@ -2,7 +2,6 @@ package commandhttp_test
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -93,7 +92,7 @@ func (f *fixture) wantCovered(t testing.TB, h http.Header, ids ...string) {
 func TestMiddlewareSharesKeysWithTheEndpoints(t *testing.T) {
 	t.Parallel()
 	f := newUnservedFixture(t, nil)
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 		if r.URL.Path == "/own" {
 			return f.depositTo("a")(w, r)
 		}
@@ -121,13 +120,13 @@ func TestMiddlewareOnRoutesWithoutCallerOrKey(t *testing.T) {
 		status  int
 		balance int64 // after two requests
 	}{
-		"a key is required":       {commandhttp.Routes{}, nil, 400, 0},
-		"a key is optional":       {commandhttp.Routes{Key: commandhttp.KeyOptional}, nil, 200, 2},
-		"an optional key applies": {commandhttp.Routes{Key: commandhttp.KeyOptional}, []string{withKey}, 200, 1},
-		"a key is malformed":      {commandhttp.Routes{}, []string{withKey + "§2"}, 400, 0},
-		"a caller is required":    {commandhttp.Routes{}, []string{withKey, "X-Actor: stranger"}, 401, 0},
-		"a route is public":       {commandhttp.Routes{Public: true}, []string{withKey, "X-Actor: stranger"}, 200, 1},
-		"a token is malformed":    {commandhttp.Routes{}, []string{withKey, commandhttp.TokenHeader + ": nonsense"}, 200, 1},
+		"a key is required":       {commandhttp.Routes{SQLReads: commandhttp.NoSQL}, nil, 400, 0},
+		"a key is optional":       {commandhttp.Routes{Key: commandhttp.KeyOptional, SQLReads: commandhttp.NoSQL}, nil, 200, 2},
+		"an optional key applies": {commandhttp.Routes{Key: commandhttp.KeyOptional, SQLReads: commandhttp.NoSQL}, []string{withKey}, 200, 1},
+		"a key is malformed":      {commandhttp.Routes{SQLReads: commandhttp.NoSQL}, []string{withKey + "§2"}, 400, 0},
+		"a caller is required":    {commandhttp.Routes{SQLReads: commandhttp.NoSQL}, []string{withKey, "X-Actor: stranger"}, 401, 0},
+		"a route is public":       {commandhttp.Routes{Public: true, SQLReads: commandhttp.NoSQL}, []string{withKey, "X-Actor: stranger"}, 200, 1},
+		"a token is malformed":    {commandhttp.Routes{SQLReads: commandhttp.NoSQL}, []string{withKey, commandhttp.TokenHeader + ": nonsense"}, 200, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -144,7 +143,7 @@ func TestMiddlewareOnRoutesWithoutCallerOrKey(t *testing.T) {
 func TestMiddlewareFailsAQueryWithAMalformedToken(t *testing.T) {
 	t.Parallel()
 	f := newUnservedFixture(t, nil)
-	f.serveRoute(t, commandhttp.Routes{}, func(http.ResponseWriter, *http.Request) error { return nil })
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(http.ResponseWriter, *http.Request) error { return nil })
 	for _, method := range []string{"GET", "POST"} {
 		f.send(t, method, "/", "").expect(t, 200, nil)
 		f.send(t, method, "/", "", commandhttp.TokenHeader+": nonsense").expect(t, 400, map[string]any{"field": commandhttp.TokenHeader})
@@ -154,7 +153,7 @@ func TestMiddlewareFailsAQueryWithAMalformedToken(t *testing.T) {
 func TestProblemOfAHandlersError(t *testing.T) {
 	t.Parallel()
 	f := newUnservedFixture(t, nil)
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 30))
 		if err != nil {
 			return err
@@ -204,7 +203,7 @@ func TestMiddlewareSetsTheTokenBeforeAnyResponse(t *testing.T) {
 			t.Parallel()
 			gate := singleSlot(t)
 			f := newUnservedFixture(t, func(_ *fixture, cfg *commandhttp.Config) { cfg.Gate = gate })
-			f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+			f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 				w.WriteHeader(http.StatusEarlyHints)
 				return errors.Join(f.depositTo("a")(w, r), f.depositTo("b")(w, r), c.respond(w, r))
 			})
@@ -233,7 +232,7 @@ func TestStreamingResponseHoldsNoSlotAndReportsALateCommand(t *testing.T) {
 	gate := singleSlot(t)
 	f := newUnservedFixture(t, func(_ *fixture, cfg *commandhttp.Config) { cfg.Gate = gate })
 	proceed := make(chan struct{})
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 		if err := http.NewResponseController(w).Flush(); err != nil {
 			return err
 		}
@@ -263,7 +262,7 @@ func TestStreamingResponseHoldsNoSlotAndReportsALateCommand(t *testing.T) {
 func TestHijackedConnectionNeedsAKeyForEachCommand(t *testing.T) {
 	t.Parallel()
 	f := newUnservedFixture(t, nil)
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
 		conn, _, err := w.(http.Hijacker).Hijack()
 		if err != nil {
 			return err
@@ -293,8 +292,8 @@ func TestInnerMiddlewareTakesOver(t *testing.T) {
 	t.Parallel()
 	gate := singleSlot(t)
 	f := newUnservedFixture(t, func(_ *fixture, cfg *commandhttp.Config) { cfg.Gate = gate })
-	f.serveRoute(t, commandhttp.Routes{}, func(w http.ResponseWriter, r *http.Request) error {
-		f.api.Middleware(commandhttp.Routes{Key: commandhttp.KeyOptional})(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	f.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, func(w http.ResponseWriter, r *http.Request) error {
+		f.api.Middleware(commandhttp.Routes{Key: commandhttp.KeyOptional, SQLReads: commandhttp.NoSQL})(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if err := f.depositTo("a")(w, r); err != nil {
 				t.Error(err)
 			}
@@ -309,35 +308,10 @@ func TestInnerMiddlewareTakesOver(t *testing.T) {
 	f.wantBalances(t, map[string]int64{"a": 1})
 }
 
-func TestMiddlewareReportsWhatAHandlerIgnores(t *testing.T) {
-	t.Parallel()
-	for code, serve := range map[string]func(ctx context.Context, f *fixture) error{
-		"token-ignored": func(context.Context, *fixture) error { return nil },
-		"key-ignored": func(ctx context.Context, f *fixture) error {
-			_, err := f.accounts.Handle(ctx, "a", deposit{Cents: 1}.Decide)
-			return err
-		},
-	} {
-		t.Run(code, func(t *testing.T) {
-			t.Parallel()
-			f := newUnservedFixture(t, nil)
-			f.serveRoute(t, commandhttp.Routes{}, func(_ http.ResponseWriter, r *http.Request) error { return serve(r.Context(), f) })
-			earlier, err := f.bus.Send(t.Context(), deposit{ID: "earlier", Cents: 1})
-			if err != nil {
-				t.Fatal(err)
-			}
-			got := f.send(t, "POST", "/", "", withKey, commandhttp.TokenHeader+": "+earlier.Token.String())
-			if f.wantFinding(t, code); code == "key-ignored" {
-				f.wantCovered(t, got.header, "a", "earlier")
-			}
-		})
-	}
-}
-
 func TestPageOnAnotherOriginSeesTheProtocolsHeaders(t *testing.T) {
 	t.Parallel()
 	routed := newUnservedFixture(t, nil)
-	routed.serveRoute(t, commandhttp.Routes{}, routed.depositTo("a"))
+	routed.serveRoute(t, commandhttp.Routes{SQLReads: commandhttp.NoSQL}, routed.depositTo("a"))
 	for _, f := range []*fixture{newFixture(t, nil), routed} {
 		for _, actor := range []string{"ada", "stranger"} {
 			send := func(headers ...string) http.Header {

@@ -2,7 +2,6 @@ package commandhttp
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"net/http"
 	"strconv"
@@ -12,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 )
 
-// Read configures the route of a query that loads a T. Only Load is required. Its functions must be safe for concurrent
-// use, and their errors become responses as those of an [Endpoint] do.
+// Read configures the route of a query that loads a T. Only Load and SQLReads are required. Its functions must be safe
+// for concurrent use, and their errors become responses as those of an [Endpoint] do.
 type Read[T any] struct {
 	// Class is the priority of the requests under overload.
 	Class admission.Class
@@ -30,18 +29,26 @@ type Read[T any] struct {
 	// Stale replaces Render when the value is older than the request's token and the client prefers handling=lenient.
 	// By default Render is used, and only the headers show that the value is stale.
 	Stale func(T, Lag) any
-	// Wait waits for the request's token before Load runs. The default is Config.Wait. Without either, each view or saga
-	// that Load reads waits for the token. Before your own SQL, call projection.Waiter.WaitForRequest. A route that neither
-	// waits nor loads an aggregate is logged as the finding token-ignored.
+	// SQLReads declares the projections that Load reads with its own SQL. Set it to projection.Waiter.For, or to [NoSQL] if
+	// there are none. The request waits for them before Load runs. Views and sagas need no declaration, because each read
+	// of one waits for the token.
+	SQLReads func(context.Context) error
+	// Wait waits for the request's token before Load runs, in place of all those waits. The default is Config.Wait.
 	Wait WaitFunc
 }
+
+// NoSQL is the SQLReads of a route that reads no projection with its own SQL.
+func NoSQL(context.Context) error { return nil }
+
+const sqlReadsRemedy = "write SQLReads: commandhttp.NoSQL, or name the projections that your own SQL reads with " +
+	"SQLReads: projection.NewWaiter(pool, projection.WaiterConfig{}).For(views...)"
 
 // NoWait is a [WaitFunc] that returns immediately. Use it for a route that needs no token, or may serve stale data.
 func NoWait(context.Context, eventstore.Token) error { return nil }
 
 // Query adds a route that serves a read. The pattern is an [http.ServeMux] pattern with the method GET. The route
-// supports If-Match, If-None-Match and [TokenHeader]. Query panics if Load is nil, or if the pattern is invalid or
-// conflicts with another.
+// supports If-Match, If-None-Match and [TokenHeader]. Query panics if Load is nil, if SQLReads is nil and there is no
+// Wait, or if the pattern is invalid or conflicts with another.
 func Query[T any](a *API, pattern string, q Read[T]) {
 	if q.Load == nil {
 		panic("commandhttp: " + pattern + ": Read.Load is nil: set it to the function that loads the value")
@@ -52,7 +59,10 @@ func Query[T any](a *API, pattern string, q Read[T]) {
 	if q.Wait == nil {
 		q.Wait = a.cfg.Wait
 	}
-	a.handleAdmitted(pattern, q.Class, false, q.serve)
+	if q.Wait == nil && q.SQLReads == nil {
+		panic("commandhttp: " + pattern + ": Read.SQLReads is nil: " + sqlReadsRemedy)
+	}
+	a.handleAdmitted(pattern, q.Class, q.serve)
 }
 
 func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
@@ -82,7 +92,13 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	ctx, cancel := req.workContext(reads)
 	defer cancel()
 	defer reads.end()
-	found, err := q.Load(ctx, req.r)
+	var found T
+	if reads != nil {
+		err = q.SQLReads(ctx)
+	}
+	if err == nil {
+		found, err = q.Load(ctx, req.r)
+	}
 	if reads != nil {
 		lag, err = reads.endQuery(w.Header(), err)
 	}
@@ -134,10 +150,6 @@ func (t *tokenReads) endQuery(h http.Header, err error) (*Lag, error) {
 	writeConsistency(h, t.applied(), t.lag)
 	if err != nil && t.failure != nil { // Load may have mistaken it for a missing row
 		return nil, t.failure
-	}
-	p, isProblem := errors.AsType[*Problem](err)
-	if err == nil || isProblem && p.Kind == kindNotFound || isAny(err, sentinel.ErrNoRow, sql.ErrNoRows) {
-		t.reportIfIgnored(noRead)
 	}
 	return t.lag, err
 }

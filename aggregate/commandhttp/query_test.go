@@ -27,7 +27,7 @@ func TestReads(t *testing.T) {
 			t.Errorf("If-None-Match: %s: got %d, want %d", value, a.status, status)
 		}
 	}
-	for value, status := range map[string]int{`"v2"`: 200, `*`: 200, `W/"v2"`: 412, `"v1"`: 412} {
+	for value, status := range map[string]int{`"v2"`: 200, `*`: 200, `W/"v2"`: 200, `W/"v1"`: 412, `"v1"`: 412} {
 		if a := f.send(t, http.MethodGet, "/accounts/a", "", "If-Match: "+value); a.status != status {
 			t.Errorf("If-Match: %s: got %d, want %d", value, a.status, status)
 		}

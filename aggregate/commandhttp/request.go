@@ -38,6 +38,10 @@ type Caller struct {
 	CorrelationID string
 }
 
+// Anonymous is the Config.Caller of an API without users. All its clients share their idempotency keys and operations, so
+// their keys must be random.
+func Anonymous(*http.Request) (Caller, error) { return Caller{}, nil }
+
 func (c Caller) scope() string {
 	return cmp.Or(c.Scope, aggregate.ScopeOf(c.metadata()))
 }

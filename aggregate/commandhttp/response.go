@@ -48,13 +48,17 @@ type Plain struct {
 	Serve func(w http.ResponseWriter, r *http.Request) error
 }
 
-// Handle adds a route that writes its own response. It panics if Serve is nil, or if the pattern is invalid or
-// conflicts with another.
+// Handle adds a route that writes its own response. Its commands and reads get the request's key and tokens, as behind
+// [API.Middleware] with [KeyOptional]. Handle panics if Serve is nil, or if the pattern is invalid or conflicts with another.
 func Handle(a *API, pattern string, p Plain) {
 	if p.Serve == nil {
 		panic("commandhttp: " + pattern + ": Plain.Serve is nil: set it to the function that writes the response")
 	}
-	a.handleAdmitted(pattern, p.Class, p.Public, func(req *request, w http.ResponseWriter) error { return p.Serve(w, req.r) })
+	routes := Routes{Class: p.Class, Public: p.Public, Key: KeyOptional, SQLReads: NoSQL}
+	if a.cfg.Wait != nil { // it is for commands and queries
+		routes.Wait = NoWait
+	}
+	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) error { return a.serveExchange(w, r, routes, p.Serve) })
 }
 
 func (a *API) writeProblem(w http.ResponseWriter, p *Problem) {

@@ -252,7 +252,7 @@ func TestRegistry(t *testing.T) {
 
 func TestConfig(t *testing.T) {
 	t.Parallel()
-	_, err := commandhttp.New(commandhttp.Config{Time: -1, Streams: -1, Prefix: "v1/"})
+	_, err := commandhttp.New(commandhttp.Config{Caller: commandhttp.Anonymous, Time: -1, Streams: -1, Prefix: "v1/"})
 	for _, want := range []string{"Config.Bus", "Config.Time", "Config.Streams", "Config.Prefix"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %v, want it to mention %s", err, want)

@@ -18,7 +18,7 @@ import (
 
 const (
 	// TokenHeader carries a consistency token. The token in the response to a command covers what that command wrote or
-	// decided on, and the tokens of its request, so a client needs to keep only the newest. It has at most 2,048 characters.
+	// decided on, and the tokens of its request, so a client needs to keep only the newest. It has at most 768 characters.
 	//
 	// A request can send several tokens, in separate lines or separated by commas, and then waits until the data reflects
 	// them. It waits for Prefer: wait=N seconds, or for Config.Patience, and then gets 503. A read with Prefer:

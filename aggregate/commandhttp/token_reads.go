@@ -28,8 +28,7 @@ type tokenReads struct {
 	// keepsSlot is set for a command. Its handler may hold a stream for which the other admitted requests wait.
 	keepsSlot bool
 	ended     atomic.Bool
-	current   atomic.Bool // see NoteCurrent
-	ownWaits  sync.Map    // see NoteOwnWait
+	ownWaits  sync.Map // see NoteOwnWait
 
 	mu      sync.Mutex // held during a wait; guards the fields below, and the request's slot
 	timer   *workTimer // nil until the work begins
@@ -37,7 +36,6 @@ type tokenReads struct {
 	stale   map[string]bool // has each read model that was waited for; true if its stale rows were accepted
 	lag     *Lag            // the largest among those
 	failure error           // of the first wait that failed
-	denied  bool            // see [readtoken.ErrDenied]
 	// responded is set once a handler behind the middleware has begun its response.
 	responded bool
 }
@@ -103,14 +101,23 @@ func (t *tokenReads) extend(token eventstore.Token) {
 	t.ownWaits.Clear()
 }
 
-// keepOutOfGate sets the headers for the reads so far. Further reads leave the request's slot alone. t may be nil.
-func (t *tokenReads) keepOutOfGate(h http.Header) {
+// keepOutOfGate makes further reads leave the request's slot alone. t may be nil.
+func (t *tokenReads) keepOutOfGate() {
 	if t == nil {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.responded = true
+}
+
+// writeHeaders sets the headers for the reads so far. t may be nil.
+func (t *tokenReads) writeHeaders(h http.Header) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	writeConsistency(h, t.applied(), t.lag)
 }
 
@@ -126,12 +133,7 @@ func (a *API) isOwn(token eventstore.Token) bool {
 	return token.Epoch() == a.cfg.Tokens.Epoch
 }
 
-func (t *tokenReads) NoteCurrent() { t.current.Store(true) }
-
-func (t *tokenReads) NoteOwnWait(model string) {
-	t.NoteCurrent()
-	t.ownWaits.Store(model, true)
-}
+func (t *tokenReads) NoteOwnWait(model string) { t.ownWaits.Store(model, true) }
 
 func (t *tokenReads) Await(ctx context.Context, read readtoken.Read) (bool, error) {
 	if _, own := t.ownWaits.Load(read.Model); own || len(t.Tokens()) == 0 {
@@ -165,11 +167,6 @@ func (t *tokenReads) Await(ctx context.Context, read readtoken.Read) (bool, erro
 	if t.ended.Load() {
 		return false, nil
 	}
-	denied := errors.Is(err, readtoken.ErrDenied)
-	if denied {
-		t.denied = true
-		err = nil
-	}
 	if yields && err == nil {
 		err = t.req.admit()
 	}
@@ -181,7 +178,7 @@ func (t *tokenReads) Await(ctx context.Context, read readtoken.Read) (bool, erro
 		t.failure = err
 	}
 	// A decision that returns the error must not store it as a refusal.
-	return err == nil && lag == nil && !denied && !excused, aggregate.Transient(err)
+	return err == nil && lag == nil && !excused, aggregate.Transient(err)
 }
 
 // wait is [API.callWait] for one read, with the time that earlier reads have left.
@@ -211,7 +208,7 @@ func (t *tokenReads) wait(ctx context.Context, read readtoken.Read) (lag *Lag, e
 	return lag, err
 }
 
-// applied returns the preferences that the waits have honoured. Call it after end.
+// applied returns the preferences that the waits have honoured. Call it after end, or with t.mu held.
 func (t *tokenReads) applied() (applied appliedPreferences) {
 	if t.want.fromPrefer && len(t.stale) > 0 {
 		applied.addWait(t.want.timeout)

@@ -18,23 +18,21 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
-// tokenRoute returns a function that sends a request with a token to load, and returns the API's log so far.
-func tokenRoute(t *testing.T, load func(context.Context)) func() string {
-	var log strings.Builder
-	api, err := New(Config{Bus: bus.New(bus.Config{}), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+// tokenRoute returns a function that sends a request with a token to load.
+func tokenRoute(t *testing.T, load func(context.Context)) func() {
+	api, err := New(Config{Bus: bus.New(bus.Config{}), Caller: Anonymous, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	Query(api, "GET /", Read[int]{Load: func(ctx context.Context, _ *http.Request) (int, error) {
+	Query(api, "GET /", Read[int]{SQLReads: NoSQL, Load: func(ctx context.Context, _ *http.Request) (int, error) {
 		load(ctx)
 		return 0, nil
 	}})
-	return func() string {
+	return func() {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
 		r.Header.Set(TokenHeader, eventstore.MakeToken(uuid.New(), eventstore.Mark{Position: eventstore.PositionAt(1)}).String())
 		r.Header.Set("Prefer", "wait=30")
 		api.ServeHTTP(httptest.NewRecorder(), r)
-		return log.String()
 	}
 }
 
@@ -69,15 +67,20 @@ func TestReadsShareATimeoutThatTimeExcludes(t *testing.T) {
 	}
 }
 
-func TestIgnoredTokensAreLoggedHourlyWithTheirCount(t *testing.T) {
+func TestLateTokensAreLoggedHourlyWithTheirCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		send := tokenRoute(t, func(context.Context) {})
+		var log strings.Builder
+		api, err := New(Config{Bus: bus.New(bus.Config{}), Caller: Anonymous, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		req := &request{api: api, r: httptest.NewRequest(http.MethodPost, "/", nil)}
 		for range 5 {
-			send()
+			req.reportLateToken()
 		}
 		time.Sleep(time.Hour) // of the bubble's clock
-		if log := send(); strings.Count(log, "token-ignored") != 2 || !strings.Contains(log, "requests so far: 6") {
-			t.Errorf("got the log %s, want lines for the first and the sixth request", log)
+		if req.reportLateToken(); strings.Count(log.String(), "code=token-late") != 2 || !strings.Contains(log.String(), "requests so far: 6") {
+			t.Errorf("got the log %s, want lines for the first and the sixth request", &log)
 		}
 	})
 }

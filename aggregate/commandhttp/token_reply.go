@@ -40,7 +40,7 @@ func (req *request) hasTenant() bool { return tenancy.From(req.r.Context()) != "
 func (req *request) nextToken(own eventstore.Token) eventstore.Token {
 	req.api.noteReached(own)
 	if len(req.carried.sent) == 0 {
-		return tokens.WithLatest(own, own)
+		return tokens.Shorten(own)
 	}
 	store := req.storeOf(own)
 	earlier, others := req.sortTokens(store)
@@ -61,7 +61,7 @@ func (req *request) nextToken(own eventstore.Token) eventstore.Token {
 	passed, rest := splitPassed(earlier, own)
 	merged, _ := own.Merge(passed) // cannot fail within an epoch
 	merged, _ = merged.Merge(tokens.Clamp(rest, tokens.End(own), end))
-	return tokens.WithLatest(merged, own)
+	return tokens.Shorten(merged)
 }
 
 // splitPassed separates the marks of earlier that own has reached in their partitions. They need not move, so a repeated
@@ -139,6 +139,16 @@ func (req *request) logEnd(store tokenStore, own eventstore.Token, want int64) (
 	head, err := store.app.HeadToken(ctx)
 	req.api.noteReached(head)
 	return max(end, tokens.End(head)), err == nil
+}
+
+// headToken returns a token for the whole log of the App's store, or the zero token if that cannot be read.
+func (req *request) headToken() (head eventstore.Token) {
+	if app := instrument.OfBus(req.api.cfg.Bus); app != nil {
+		ctx, cancel := context.WithTimeout(req.r.Context(), req.api.cfg.Patience)
+		defer cancel()
+		head, _ = app.HeadToken(ctx)
+	}
+	return head
 }
 
 // noteReached remembers the end of a token that the App's store has issued.

@@ -35,7 +35,7 @@ func (f *fixture) writeWithToken(t *testing.T, sent string) eventstore.Token {
 	f.api.ServeHTTP(w, r)
 	text := w.Header().Get(commandhttp.TokenHeader)
 	token, err := eventstore.ParseToken(text)
-	if w.Code >= 300 || err != nil || len(text) > 2048 {
+	if w.Code >= 300 || err != nil || len(text) > 768 {
 		t.Fatalf("got status %d %s, and a token of %d characters: %v", w.Code, w.Body, len(text), err)
 	}
 	return token

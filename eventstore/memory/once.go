@@ -132,8 +132,12 @@ func (s *Store) lookUpOutcome(claim eventstore.Claim) (eventstore.Outcome, bool,
 	} else if !same {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
+	call := s.outcomes.callOf(claim)
+	if claim.Digest != nil && keydetail.DigestsDiffer(call, record.call) {
+		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
+	}
 	o := copyOutcome(record.outcome)
-	o.Repeated = claim.Call == uuid.Nil || claim.Call != record.call
+	o.Repeated = claim.Call == uuid.Nil || call != record.call
 	return o, true, nil
 }
 
@@ -147,13 +151,17 @@ func (s *Store) buildOutcome(claim eventstore.Claim, o eventstore.Outcome, write
 		o.Streams = append(o.Streams, eventstore.OutcomeStream{Stream: w.Stream, Version: b.result.Versions[w.Stream], Events: len(w.Events)})
 	}
 	hash, digests, _ := s.requestOf(claim).Fingerprint() // only a sealed payload can fail, and its hash is still compared
-	return &storedOutcome{lockName: keyLock(claim), call: claim.Call, request: append(hash, digests...), outcome: copyOutcome(o)}
+	return &storedOutcome{lockName: keyLock(claim), call: s.outcomes.callOf(claim), request: append(hash, digests...), outcome: copyOutcome(o)}
 }
 
 func (s *Store) requestOf(claim eventstore.Claim) personal.Request {
 	return personal.ParseRequest(claim.Request, personal.Encodings(claim.Payload), func(request []byte) []byte {
 		return keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, request)
 	})
+}
+
+func (o *outcomeTable) callOf(c eventstore.Claim) uuid.UUID {
+	return keydetail.StoredCall(o.secret, c.Key, c.Call, c.Digest)
 }
 
 func (o *outcomeTable) add(record *storedOutcome) {

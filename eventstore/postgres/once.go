@@ -120,9 +120,21 @@ func (s *Store) planOnce(ctx context.Context, q pgsql.DB, claim eventstore.Claim
 	}
 	request, err := s.requestOf(ctx, claim)
 	if err == nil {
+		p.once.claim.Call, err = s.storedCall(ctx, claim)
+	}
+	if err == nil {
 		p.once.request, err = s.keyring.Fingerprint(ctx, q, s.cfg.Schema, request)
 	}
 	return p, err
+}
+
+// storedCall returns the call of claim with its digest; see [keydetail.StoredCall].
+func (s *Store) storedCall(ctx context.Context, claim eventstore.Claim) (uuid.UUID, error) {
+	if claim.Digest == nil {
+		return claim.Call, nil
+	}
+	secret, err := s.secretOf(ctx, claim)
+	return keydetail.StoredCall(secret, claim.Key, claim.Call, claim.Digest), err
 }
 
 // queueKey queues the key's lock. To avoid deadlocks, every transaction locks the key before its streams.
@@ -193,6 +205,10 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	if err != nil {
 		return eventstore.Outcome{}, false, err
 	}
+	ownCall, err := s.storedCall(ctx, claim)
+	if err != nil {
+		return eventstore.Outcome{}, false, err
+	}
 	err = q.QueryRow(ctx, s.sql.firstOutcome, claim.Scope, claim.Key).Scan(&call, &request, &kind, &o.Code, &o.Text, &o.ContentType, &o.Result,
 		&streams, &versions, &events, &o.At, &hasStandbys)
 	if err == nil && hasStandbys {
@@ -210,11 +226,11 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	}
 	if err != nil {
 		return eventstore.Outcome{}, false, err
-	} else if !same {
+	} else if !same || claim.Digest != nil && keydetail.DigestsDiffer(ownCall, call.Bytes) {
 		return onlyKindAndStream(eventstore.OutcomeKind(kind), streams), false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
 	o.Kind, o.At = eventstore.OutcomeKind(kind), o.At.UTC()
-	o.Repeated = claim.Call == uuid.Nil || claim.Call != uuid.UUID(call.Bytes)
+	o.Repeated = claim.Call == uuid.Nil || ownCall != uuid.UUID(call.Bytes)
 	if len(o.Result) == 0 {
 		o.Result = nil
 	}

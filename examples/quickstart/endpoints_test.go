@@ -55,6 +55,7 @@ func newAPI(app *daybook.App, accounts *aggregate.Repository[Account, Event]) (*
 	// region etag
 	type Loaded = aggregate.Loaded[Account]
 	commandhttp.Query(api, "GET /accounts/{id}", commandhttp.Read[Loaded]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(ctx context.Context, r *http.Request) (Loaded, error) {
 			return accounts.Load(ctx, r.PathValue("id"))
 		},

@@ -19,6 +19,7 @@ import (
 func addQueries(api *commandhttp.API, pool *pgxpool.Pool) {
 	// region query
 	commandhttp.Query(api, "GET /balances/{id}", commandhttp.Read[Balance]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(ctx context.Context, r *http.Request) (Balance, error) {
 			return Balances.Get(ctx, pool, r.PathValue("id"))
 		},
@@ -27,10 +28,8 @@ func addQueries(api *commandhttp.API, pool *pgxpool.Pool) {
 	// region sql
 	waiter := projection.NewWaiter(pool, projection.WaiterConfig{})
 	commandhttp.Query(api, "GET /highest", commandhttp.Read[int64]{
+		SQLReads: waiter.For(Balances),
 		Load: func(ctx context.Context, _ *http.Request) (cents int64, err error) {
-			if err := waiter.WaitForRequest(ctx, Balances); err != nil {
-				return 0, err
-			}
 			err = pool.QueryRow(ctx, `SELECT coalesce(max(cents), 0) FROM readmodels.balance`).Scan(&cents)
 			return cents, err
 		},
@@ -41,7 +40,7 @@ func addQueries(api *commandhttp.API, pool *pgxpool.Pool) {
 func TestHTTPGuideReadsItsWrites(t *testing.T) {
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, register)
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Caller: commandhttp.Anonymous})
 	check(t, err)
 	addQueries(api, app.Pool)
 	for i := 1; i <= 30; i++ {

@@ -19,7 +19,7 @@ import (
 // region routes
 
 func routes(app *daybook.App) (*commandhttp.API, error) {
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Caller: commandhttp.Anonymous})
 	if err != nil {
 		return nil, err
 	}

@@ -26,10 +26,11 @@ func TestRequestsTokenHoldsOnAStandby(t *testing.T) {
 	want := func(pool *pgxpool.Pool, prefer string, status int, text string) {
 		t.Helper()
 		for _, view := range []projection.View[string, balance]{r.async, r.inline} {
-			api, err := commandhttp.New(commandhttp.Config{Bus: bus.New(bus.Config{}), Time: timeout})
+			api, err := commandhttp.New(commandhttp.Config{Bus: bus.New(bus.Config{}), Time: timeout, Caller: commandhttp.Anonymous})
 			check(t, err)
 			commandhttp.Query(api, "GET /", commandhttp.Read[balance]{
-				Load: func(ctx context.Context, _ *http.Request) (balance, error) { return view.Get(ctx, pool, "all") },
+				SQLReads: commandhttp.NoSQL,
+				Load:     func(ctx context.Context, _ *http.Request) (balance, error) { return view.Get(ctx, pool, "all") },
 			})
 			request := httptest.NewRequest(http.MethodGet, "/", nil)
 			request.Header.Set(commandhttp.TokenHeader, token.String())

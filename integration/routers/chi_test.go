@@ -13,7 +13,7 @@ import (
 func chiService(app *daybook.App, api *commandhttp.API) http.Handler {
 	// region routes
 	router := chi.NewRouter()
-	router.Use(api.Middleware(commandhttp.Routes{}))
+	router.Use(api.Middleware(commandhttp.Routes{SQLReads: commandhttp.NoSQL}))
 
 	router.Post("/orders", handle(api, func(w http.ResponseWriter, r *http.Request) error {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1<<20))

@@ -52,6 +52,7 @@ func connectService(app *daybook.App, api *commandhttp.API) http.Handler {
 	// region routes
 	errorWriter := connecthttp.NewErrorWriter()
 	middleware := api.Middleware(commandhttp.Routes{
+		SQLReads: commandhttp.NoSQL,
 		WriteProblem: func(w http.ResponseWriter, r *http.Request, p *commandhttp.Problem) {
 			maps.Copy(w.Header(), p.Header)
 			_ = errorWriter.Write(w, r, connectError(r.Context(), p))

@@ -32,6 +32,9 @@ func TestContract(t *testing.T) {
 	}{
 		{"commandhttp", endpointService, newRESTClient},
 		{"chi", chiService, newRESTClient},
+		{"Gin", ginService, newRESTClient},
+		{"Gin with an adapter", adaptedGinService(requestContext), newRESTClient},
+		{"Echo", echoService, newRESTClient},
 		{"Huma", humaService, newValidatingClient},
 		{"Connect", connectService, newConnectClient},
 		{"Connect with gRPC", connectService, newGRPCClient},
@@ -75,7 +78,7 @@ func TestContract(t *testing.T) {
 // written requires the success of a command.
 func written(t *testing.T, a answer, replayed bool) answer {
 	t.Helper()
-	if a.status != http.StatusOK || a.token() == "" || a.replayed() != replayed {
+	if a.status != http.StatusOK || a.token() == "" || a.replayed() != replayed || a.header.Get("Cache-Control") != "no-store" {
 		t.Fatalf("got %+v, want a success with a token, replayed: %t", a, replayed)
 	}
 	return a

@@ -16,6 +16,7 @@ func endpointService(app *daybook.App, api *commandhttp.API) http.Handler {
 		To: func(r *http.Request, _ Pay) string { return r.PathValue("id") }, NoBody: true,
 	})
 	commandhttp.Query(api, "GET /orders/{id}", commandhttp.Read[Order]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(ctx context.Context, r *http.Request) (Order, error) {
 			return Orders.Get(ctx, app.Pool(), r.PathValue("id"))
 		},

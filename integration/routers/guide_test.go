@@ -17,7 +17,7 @@ import (
 func guideService(app *daybook.App, api *commandhttp.API) http.Handler {
 	router := chi.NewRouter()
 	router.Mount("/", chiService(app, api))
-	private := router.With(api.Middleware(commandhttp.Routes{}))
+	private := router.With(api.Middleware(commandhttp.Routes{SQLReads: commandhttp.NoSQL}))
 
 	private.Post("/payments", handle(api, func(_ http.ResponseWriter, r *http.Request) error {
 		ctx, unpaid := r.Context(), r.URL.Query()["order"]
@@ -32,7 +32,7 @@ func guideService(app *daybook.App, api *commandhttp.API) http.Handler {
 	}))
 
 	// region public
-	public := router.With(api.Middleware(commandhttp.Routes{Public: true, Key: commandhttp.KeyOptional}))
+	public := router.With(api.Middleware(commandhttp.Routes{Public: true, Key: commandhttp.KeyOptional, SQLReads: commandhttp.NoSQL}))
 	// endregion
 	public.Post("/samples", handle(api, func(w http.ResponseWriter, r *http.Request) error {
 		reply, err := app.Send(r.Context(), "", Place{Cents: 1})

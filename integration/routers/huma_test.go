@@ -45,7 +45,7 @@ func humaService(app *daybook.App, api *commandhttp.API) http.Handler {
 
 	// region routes
 	router := http.NewServeMux()
-	router.Handle("/", api.Middleware(commandhttp.Routes{})(mux))
+	router.Handle("/", api.Middleware(commandhttp.Routes{SQLReads: commandhttp.NoSQL})(mux))
 	router.Handle("GET /openapi.json", mux) // needs no caller
 	// endregion
 	return router

@@ -11,7 +11,7 @@
 //   - prefetch: the reads of Preload.
 //   - covered: what a command's handler has written or decided on, on its way to the token of the reply.
 //   - readtoken: the consistency tokens of an HTTP request, on their way to its reads.
-//   - origin: the key and the caller of an HTTP request, on their way to the commands of its handler.
+//   - origin: the key, caller and precondition of an HTTP request, on their way to the writes of its handler.
 //   - replay: the replay mark.
 //   - copies: the streams that a projection's handler reads, for erasures and deletions.
 //   - brokerstatus: a broker subscription's kind of reader and failures.

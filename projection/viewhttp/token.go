@@ -38,7 +38,6 @@ func withTokens(r *http.Request, report func(error)) (*http.Request, bool) {
 
 func (s sentTokens) Tokens() []eventstore.Token { return s.tokens }
 func (sentTokens) IsOwn(eventstore.Token) bool  { return false }
-func (sentTokens) NoteCurrent()                 {}
 func (sentTokens) NoteOwnWait(string)           {} // the stream waits, whatever the key function has done
 
 func (s sentTokens) Await(ctx context.Context, read readtoken.Read) (bool, error) {

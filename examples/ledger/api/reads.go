@@ -20,21 +20,23 @@ import (
 // version can be used in If-Match. The rest comes from read models, whose reads wait for the request's token.
 func (a *API) registerQueries() {
 	commandhttp.Query(a.API, "GET /entries/{key}", commandhttp.Read[resource[entry.Entry]]{
-		Load: a.loadEntry, Version: resource[entry.Entry].version,
+		Load: a.loadEntry, Version: resource[entry.Entry].version, SQLReads: commandhttp.NoSQL,
 		Render: func(res resource[entry.Entry]) any { return renderEntry(res) },
 	})
 	commandhttp.Query(a.API, "GET /accounts/{name}", commandhttp.Read[resource[account.Account]]{
-		Load: a.loadAccount, Version: resource[account.Account].version,
+		Load: a.loadAccount, Version: resource[account.Account].version, SQLReads: commandhttp.NoSQL,
 		Render: func(res resource[account.Account]) any { return renderAccount(res) },
 	})
 	stale := func(b balancesResponse, lag commandhttp.Lag) any {
 		b.Stale = &lag
 		return b
 	}
-	commandhttp.Query(a.API, "GET /balances", commandhttp.Read[balancesResponse]{Load: a.loadBalances, Stale: stale})
-	commandhttp.Query(a.API, "GET /balances/{account}", commandhttp.Read[balancesResponse]{Load: a.loadAccountBalances, Stale: stale})
-	commandhttp.Query(a.API, "GET /accounts/{name}/statement", commandhttp.Read[statementResponse]{Load: a.loadStatement})
-	commandhttp.Query(a.API, "GET /search", commandhttp.Read[searchResponse]{Load: a.loadMatches})
+	commandhttp.Query(a.API, "GET /balances", commandhttp.Read[balancesResponse]{Load: a.loadBalances, Stale: stale, SQLReads: commandhttp.NoSQL})
+	commandhttp.Query(a.API, "GET /balances/{account}", commandhttp.Read[balancesResponse]{
+		Load: a.loadAccountBalances, Stale: stale, SQLReads: a.waiter.For(reports.Balances),
+	})
+	commandhttp.Query(a.API, "GET /accounts/{name}/statement", commandhttp.Read[statementResponse]{Load: a.loadStatement, SQLReads: commandhttp.NoSQL})
+	commandhttp.Query(a.API, "GET /search", commandhttp.Read[searchResponse]{Load: a.loadMatches, SQLReads: commandhttp.NoSQL})
 }
 
 // resource is a loaded aggregate with its ID.
@@ -127,9 +129,6 @@ func (a *API) loadBalances(ctx context.Context, _ *http.Request) (balancesRespon
 }
 
 func (a *API) loadAccountBalances(ctx context.Context, r *http.Request) (balancesResponse, error) {
-	if err := a.waiter.WaitForRequest(ctx, reports.Balances); err != nil { // reports.Of runs its own SQL
-		return balancesResponse{}, err
-	}
 	name := r.PathValue("account")
 	lines, err := reports.Of(ctx, a.db, name)
 	return renderBalances(name, lines), err

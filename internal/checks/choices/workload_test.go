@@ -221,7 +221,8 @@ func (w *workload) sendRouted(ctx context.Context, r request, command transfer) 
 		call.Header.Set(commandhttp.KeyHeader, r.key)
 	}
 	w.api.Middleware(commandhttp.Routes{
-		Key: commandhttp.KeyOptional, WriteProblem: func(_ http.ResponseWriter, _ *http.Request, p *commandhttp.Problem) { err = p },
+		SQLReads: commandhttp.NoSQL,
+		Key:      commandhttp.KeyOptional, WriteProblem: func(_ http.ResponseWriter, _ *http.Request, p *commandhttp.Problem) { err = p },
 	})(http.HandlerFunc(func(_ http.ResponseWriter, call *http.Request) {
 		reply, err = w.app.Send(call.Context(), idOf(r.from), command)
 	})).ServeHTTP(httptest.NewRecorder(), call)

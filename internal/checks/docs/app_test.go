@@ -64,7 +64,7 @@ func TestAppGuideRejectsAnInvalidCommand(t *testing.T) {
 }
 
 func commandAPI(app *daybook.App) (http.Handler, error) {
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Caller: commandhttp.Anonymous})
 	if err != nil {
 		return nil, err
 	}

@@ -90,7 +90,7 @@ func TestHandlerRefusesWithADeclaredError(t *testing.T) {
 		})
 	})
 	var log livetest.LogBuffer
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Logger: log.Logger()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Logger: log.Logger(), Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	t.Cleanup(api.Close)
 	commandhttp.Command(api, "POST /keyed/{id}", commandhttp.Endpoint[keyed]{To: pathID[keyed], Key: commandhttp.KeyOptional})

@@ -32,7 +32,7 @@ type apiClient struct {
 }
 
 func newAPIClient(t *testing.T, app *daybook.App) apiClient {
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Logger: slog.New(slog.DiscardHandler)})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Logger: slog.New(slog.DiscardHandler), Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	t.Cleanup(api.Close)
 	return apiClient{api, t}
@@ -84,11 +84,11 @@ func TestHTTPStatusesOfARunningApp(t *testing.T) {
 			n.Tags = map[string][]string{"tag": {r.URL.Query().Get("tag"), r.Header.Get("Tag")}}
 			return nil
 		}})
-	commandhttp.Query(client.API, "GET /order", commandhttp.Read[apptest.Order]{Load: func(ctx context.Context, r *http.Request) (apptest.Order, error) {
+	commandhttp.Query(client.API, "GET /order", commandhttp.Read[apptest.Order]{SQLReads: commandhttp.NoSQL, Load: func(ctx context.Context, r *http.Request) (apptest.Order, error) {
 		token, _ := eventstore.ParseToken(r.Header.Get(commandhttp.TokenHeader)) // the API has already validated the token
 		return apptest.OrderStatus.Get(ctx, app.Pool, r.URL.Query().Get("id"), projection.AtLeast(token))
 	}})
-	commandhttp.Query(client.API, "GET /orders", commandhttp.Read[any]{Load: func(ctx context.Context, r *http.Request) (any, error) {
+	commandhttp.Query(client.API, "GET /orders", commandhttp.Read[any]{SQLReads: commandhttp.NoSQL, Load: func(ctx context.Context, r *http.Request) (any, error) {
 		query := projection.Query{After: r.URL.Query().Get("after"), Where: map[string]any{"status": r.URL.Query().Get("status")}}
 		return apptest.OrderStatus.Find(ctx, app.Pool, query)
 	}})
@@ -160,7 +160,7 @@ func TestCommandsOverHTTP(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, apptest.WithSagas())
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	defer api.Close()
 	commandhttp.Command(api, "POST /orders/{id}", commandhttp.Endpoint[apptest.Place]{

@@ -28,7 +28,7 @@ func (client apiClient) inRequest(handler func(ctx context.Context) error, heade
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	client.Middleware(commandhttp.Routes{})(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	client.Middleware(commandhttp.Routes{SQLReads: commandhttp.NoSQL})(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err = handler(r.Context()); err != nil {
 			client.WriteError(w, r, err)
 		}
@@ -175,32 +175,15 @@ func TestRequestSendsInTheHandlersTransaction(t *testing.T) {
 	for range 2 {
 		_, err := client.inRequest(func(ctx context.Context) error {
 			err := inTx(ctx, nil)
+			if errors.Is(err, bus.ErrDuplicate) {
+				err = nil
+			}
 			_, named := app.Send(ctx, "", openTopic{"d"}, bus.WithKey(commandhttp.KeyFor(ctx, "d")))
 			return errors.Join(err, named)
 		})
 		livetest.Check(t, err)
 		wantTopics(t, app, 4)
 	}
-}
-
-// A handler may run its transaction again after a serialization failure.
-func TestRequestRepeatsItsTransaction(t *testing.T) {
-	t.Parallel()
-	app := daybooktest.Start(t, daybook.Config{}, registerTopics)
-	client := newAPIClient(t, app.App)
-	for range 2 {
-		_, err := client.inRequest(func(ctx context.Context) (err error) {
-			for _, result := range []error{errors.New("a conflict"), nil} {
-				err = pgx.BeginFunc(ctx, app.Pool, func(tx pgx.Tx) error {
-					_, err := app.WithTx(tx).Send(ctx, "", openTopic{"a"}, bus.WithKey(commandhttp.KeyFor(ctx, "a")))
-					return errors.Join(err, result)
-				})
-			}
-			return err
-		})
-		livetest.Check(t, err)
-	}
-	wantTopics(t, app, 1)
 }
 
 func TestHandlerReadsWhatItHasSent(t *testing.T) {

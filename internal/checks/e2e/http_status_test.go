@@ -45,6 +45,10 @@ import (
 func errorsByStatus() map[int]map[string]error {
 	cause := errors.New("cause")
 	return map[int]map[string]error{
+		204: {
+			"aggregate.ErrDuplicate": aggregate.ErrDuplicate, "aggregate/bus.ErrDuplicate": bus.ErrDuplicate,
+			"aggregate/bus.DuplicateError": &bus.DuplicateError{},
+		},
 		400: {
 			"outbox.HeaderError":      &outbox.HeaderError{},
 			"eventstore.ErrInvalid":   eventstore.ErrInvalid,
@@ -233,11 +237,11 @@ func TestEveryExportedErrorHasAnHTTPStatus(t *testing.T) {
 	quiet := slog.New(slog.DiscardHandler)
 	commandBus := bus.New(bus.Config{Logger: quiet})
 	bus.Handle(commandBus, bus.TypeOf[fail]("fail"), func(context.Context, fail) (bus.Reply, error) { return bus.Reply{}, failure })
-	api, err := commandhttp.New(commandhttp.Config{Bus: commandBus, Logger: quiet})
+	api, err := commandhttp.New(commandhttp.Config{Bus: commandBus, Logger: quiet, Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	defer api.Close()
 	commandhttp.Command(api, "POST /", commandhttp.Endpoint[fail]{NoBody: true, Key: commandhttp.KeyOptional})
-	commandhttp.Query(api, "GET /", commandhttp.Read[int]{Load: func(context.Context, *http.Request) (int, error) { return 0, failure }})
+	commandhttp.Query(api, "GET /", commandhttp.Read[int]{Load: func(context.Context, *http.Request) (int, error) { return 0, failure }, SQLReads: commandhttp.NoSQL})
 	want := func(name string, err error, status int) {
 		failure = fmt.Errorf("wrapped: %w", err)
 		for _, method := range []string{http.MethodGet, http.MethodPost} {

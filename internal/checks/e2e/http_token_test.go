@@ -33,7 +33,7 @@ import (
 type loadFunc = func(context.Context, *http.Request) (any, error)
 
 func (client apiClient) query(path string, load loadFunc) {
-	commandhttp.Query(client.API, "GET "+path, commandhttp.Read[any]{Load: load})
+	commandhttp.Query(client.API, "GET "+path, commandhttp.Read[any]{Load: load, SQLReads: commandhttp.NoSQL})
 }
 
 // No worker runs until the last subtests, so every asynchronous read model is behind the token.
@@ -54,7 +54,7 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 		)},
 	})
 	var log livetest.LogBuffer
-	app := daybook.New(pool, daybook.Config{Logger: log.Logger(), Accept: []string{"token-ignored:GET /accepted"}})
+	app := daybook.New(pool, daybook.Config{Logger: log.Logger()})
 	t.Cleanup(app.Close)
 	orders := apptest.RegisterOrders(app)
 	app.Sagas(apptest.Checkout)
@@ -75,7 +75,8 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 	gate, err := admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1, MaxWaitNormal: time.Minute})
 	livetest.Check(t, err)
 	api, err := commandhttp.New(commandhttp.Config{
-		Bus: app.Bus(), Operations: app.Queue(), Gate: gate, Patience: livetest.Timeout, MaxPatience: livetest.Timeout, Time: livetest.Timeout,
+		Bus: app.Bus(), Caller: commandhttp.Anonymous, Operations: app.Queue(), Gate: gate, Logger: log.Logger(),
+		Patience: livetest.Timeout, MaxPatience: livetest.Timeout, Time: livetest.Timeout,
 	})
 	livetest.Check(t, err)
 	t.Cleanup(api.Close)
@@ -201,7 +202,7 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 		_, err := count(kept, nil)
 		livetest.Check(t, err)
 	})
-	run("ignored tokens", func(t *testing.T, client apiClient) {
+	run("a role that cannot wait", func(t *testing.T, client apiClient) {
 		limited := livetest.RuntimeRole(t, pool, "daybook", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT ON ALL TABLES IN SCHEMA readmodels")
 		livetest.Exec(t, pool, "REVOKE SELECT ON daybook.checkpoints FROM "+pgsql.Quote(limited.Config().ConnConfig.User))
 		tx, err := limited.Begin(t.Context())
@@ -209,21 +210,12 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 		defer func() { livetest.Check(t, tx.Rollback(t.Context())) }()
 		client.query("/role", func(ctx context.Context, _ *http.Request) (any, error) { return view.Count(ctx, limited, priced) })
 		client.query("/role-tx", func(ctx context.Context, _ *http.Request) (any, error) { return view.Count(ctx, tx, priced) })
-		detached := func(_ context.Context, r *http.Request) (any, error) { return count(t.Context(), r) }
-		client.query("/detached", detached)
-		client.query("/accepted", detached)
-		for _, path := range []string{"/role", "/role-tx", "/detached", "/detached", "/accepted"} {
-			client.want(200, "0", "GET "+path, "", impatient...)
+		for _, path := range []string{"/role", "/role-tx"} {
+			client.want(500, "problem:fault", "GET "+path, "", impatient...)
+			client.want(200, "0", "GET "+path, "")
 		}
-		for _, path := range []string{"/pay/1", "/ship/other"} {
-			client.want(202, "", "POST "+path, "{}", header, token, "Prefer", "respond-async", commandhttp.KeyHeader, path)
-		}
-		for text, want := range map[string]int{
-			"code=token-ignored": 4, "requests so far: 1": 4, "grants of a reader": 2, "route GET /detached": 1, "route POST /pay/{id}": 1,
-		} {
-			if got := strings.Count(log.String(), text); got != want {
-				t.Errorf("the log has %q %d times, want %d:\n%s", text, got, want, log.String())
-			}
+		if got := strings.Count(log.String(), "grants of a reader"); got != 2 {
+			t.Errorf("the log has the remedy %d times, want 2:\n%s", got, log.String())
 		}
 	})
 	run("paused", func(t *testing.T, client apiClient) {

@@ -83,7 +83,7 @@ func TestPrivacyErrorsOverHTTP(t *testing.T) {
 	writer, app := fx.newApp(), fx.newApp()
 	fx.enrol(writer, "bob", "eve")
 	writer.Close()
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	defer api.Close()
 	commandhttp.Command(api, "POST /cards", commandhttp.Endpoint[Enrol]{To: func(_ *http.Request, e Enrol) string { return "of-" + e.Person }})

@@ -94,7 +94,7 @@ func TestEndingsOfWorkAreCounted(t *testing.T) {
 		_, _ = app.Send(context.WithValue(request, hangUpKey{}, hangUp), "1", endAs{how})
 		hangUp()
 	}
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	var explained int
 	commandhttp.Command(api, "POST /end", commandhttp.Endpoint[endAs]{Explain: func(err error, _ endAs) *commandhttp.Problem {

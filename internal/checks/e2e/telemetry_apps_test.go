@@ -103,7 +103,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 			_, err = s.Send(t.Context(), "3", apptest.Place{Cents: 500})
 			apptest.WantError(t, err, string(admission.WaitedTooLong))
 
-			api, err := commandhttp.New(commandhttp.Config{Bus: s.Bus(), Gate: s.gate})
+			api, err := commandhttp.New(commandhttp.Config{Bus: s.Bus(), Gate: s.gate, Caller: commandhttp.Anonymous})
 			livetest.Check(t, err)
 			defer api.Close()
 			commandhttp.Command(api, "POST /{id}", commandhttp.Endpoint[apptest.Place]{To: pathID[apptest.Place], Key: commandhttp.KeyOptional})

@@ -59,7 +59,7 @@ func newConfiguredApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, regi
 }
 
 func newOrderAPI(t *testing.T, app *daybook.App) http.Handler {
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	t.Cleanup(api.Close)
 	commandhttp.Command(api, "POST /{id}", commandhttp.Endpoint[apptest.Place]{To: func(r *http.Request, _ apptest.Place) string { return r.PathValue("id") }})

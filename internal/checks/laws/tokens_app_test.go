@@ -153,6 +153,7 @@ func tokenOpenApp(t *testing.T, tenants bool, viewInterval time.Duration, mirror
 	tokenRoute[tokenKeyed](a.api, "keyed")
 	tokenRoute[tokenUnkeyed](a.api, "unkeyed")
 	commandhttp.Query(a.api, "GET /views/{name}", commandhttp.Read[map[string]int]{
+		SQLReads: commandhttp.NoSQL,
 		Load: func(ctx context.Context, r *http.Request) (map[string]int, error) {
 			return a.list(ctx, r.PathValue("name"))
 		},

@@ -160,10 +160,10 @@ func TestReadOfOneRowExcusesNoOtherRead(t *testing.T) {
 	livetest.Check(t, err)
 	reply, err := a.Send(t.Context(), "order", tokenPost{[]string{"prices"}, tokenPosted{Row: "order"}})
 	livetest.Check(t, err)
-	api, err := commandhttp.New(commandhttp.Config{Bus: a.Bus(), Patience: livetest.Timeout, MaxPatience: livetest.Timeout, Logger: slog.New(slog.DiscardHandler)})
+	api, err := commandhttp.New(commandhttp.Config{Bus: a.Bus(), Patience: livetest.Timeout, MaxPatience: livetest.Timeout, Logger: slog.New(slog.DiscardHandler), Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)
 	defer api.Close()
-	commandhttp.Query(api, "GET /rows", commandhttp.Read[tokenCount]{Load: func(ctx context.Context, r *http.Request) (last tokenCount, err error) {
+	commandhttp.Query(api, "GET /rows", commandhttp.Read[tokenCount]{SQLReads: commandhttp.NoSQL, Load: func(ctx context.Context, r *http.Request) (last tokenCount, err error) {
 		for _, key := range r.URL.Query()["key"] {
 			if key, own := strings.CutSuffix(key, "!"); own {
 				last, err = a.byRow.Get(ctx, a.pool, key, projection.AtLeast(reply.Token))

@@ -28,7 +28,7 @@ func (a *tokenApp) newRouter() http.Handler {
 		return commandhttp.WriteJSON(w, http.StatusOK, counts)
 	})
 	mux.Handle("GET /operations/", a.api)
-	return a.api.Middleware(commandhttp.Routes{})(mux)
+	return a.api.Middleware(commandhttp.Routes{SQLReads: commandhttp.NoSQL})(mux)
 }
 
 func (a *tokenApp) serveScript(w http.ResponseWriter, r *http.Request) error {

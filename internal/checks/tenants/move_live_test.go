@@ -85,7 +85,8 @@ func TestLiveViewsAndTokensFollowAMove(t *testing.T) {
 			},
 		})
 		commandhttp.Query(api, "GET /plain", commandhttp.Read[apptest.Order]{
-			Load: func(ctx context.Context, _ *http.Request) (apptest.Order, error) { return view.Get(ctx, pool, "1") },
+			SQLReads: commandhttp.NoSQL,
+			Load:     func(ctx context.Context, _ *http.Request) (apptest.Order, error) { return view.Get(ctx, pool, "1") },
 		})
 		mux := http.NewServeMux()
 		mux.Handle("/order", api)

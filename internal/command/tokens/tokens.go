@@ -99,24 +99,27 @@ func Clamp(t eventstore.Token, low, high int64) eventstore.Token {
 	return eventstore.MakeToken(t.Epoch(), marks...)
 }
 
-// maxKept is the number of marks without streams that always fit beside a wide one.
-const maxKept = 100
+// MaxInResponse is the length of the longest token in an HTTP response. A client sends one token for each of its parallel
+// writes, and common proxies allow 8 kB for a header.
+const MaxInResponse = 768
 
-// WithLatest returns a token whose text covers t once it is parsed. Use only that text.
-//
-// If t has too many partitions for a header, one [wide] mark replaces them. The marks of latest, which t covers, then
-// follow it for the releases that take it for an ordinary mark.
-func WithLatest(t, latest eventstore.Token) eventstore.Token {
-	count := len(t.Marks())
-	if count <= maxKept || len(t.String()) > count { // only the text of a wide mark is shorter than the list of marks
+// Shorten returns a token that covers t, and whose text has at most [MaxInResponse] characters. Use only that text.
+func Shorten(t eventstore.Token) eventstore.Token {
+	marks := slices.Clone(t.Marks())
+	for _, listed := range []int{8, 4, 2, 1, 0} {
+		if len(t.String()) <= MaxInResponse {
+			return t
+		}
+		for i, m := range marks {
+			if len(m.Streams) > listed {
+				marks[i].Streams = nil
+			}
+		}
+		t = eventstore.MakeToken(t.Epoch(), marks...)
+	}
+	if len(t.String()) <= MaxInResponse {
 		return t
 	}
-	partitions := min(t.Marks()[count-1].Partition+1, wide.MaxPartitions)
-	marks := []eventstore.Mark{{Position: eventstore.PositionAt(End(t)), Streams: wide.Hashes(partitions)}}
-	for _, m := range latest.Marks() {
-		if m.Partition > 0 && len(marks) <= maxKept {
-			marks = append(marks, eventstore.Mark{Partition: m.Partition, Position: m.Position})
-		}
-	}
-	return eventstore.MakeToken(t.Epoch(), marks...)
+	partitions := min(marks[len(marks)-1].Partition+1, wide.MaxPartitions)
+	return eventstore.MakeToken(t.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(End(t)), Streams: wide.Hashes(partitions)})
 }

@@ -36,15 +36,22 @@ func TestTextFitsAHeaderAndCoversEveryStream(t *testing.T) {
 	}
 }
 
-func TestWideTokenKeepsTheLatestWriteForEarlierReleases(t *testing.T) {
-	epoch := uuid.New()
-	latest := Of(epoch, eventstore.StreamID{Category: "order", ID: "1"}, 77, 9)
-	marks := WithLatest(Everywhere(epoch, 4096, 9, nil), latest).Marks()
-	if got, want := fmt.Sprint(marks), "[{0 9 [4096 3665494208 3665494209]} {77 9 []}]"; got != want {
-		t.Errorf("got the marks %s, want %s", got, want)
-	}
-	if fits := Everywhere(epoch, 200, 9, nil); !reflect.DeepEqual(WithLatest(fits, latest), fits) {
-		t.Error("a token that fits a header was widened")
+func TestShortTokenCoversEveryStream(t *testing.T) {
+	for _, partitions := range []int{1, 16, 64, 256, 4096} {
+		var all Builder
+		for n := range 300 {
+			stream := eventstore.StreamID{Category: "order", ID: fmt.Sprint(n)}
+			all.Add(stream, n*37%partitions, 1<<40+int64(n))
+			whole := all.Token(uuid.Max)
+			text := Shorten(whole).String()
+			short, err := eventstore.ParseToken(text)
+			if err != nil || len(text) > MaxInResponse || n < 16 && !reflect.DeepEqual(short, whole) {
+				t.Fatalf("%d streams in %d partitions: got %d characters, %v", n+1, partitions, len(text), err)
+			}
+			if merged, _ := short.Merge(whole); !reflect.DeepEqual(merged, short) {
+				t.Fatalf("%d streams in %d partitions: %v does not cover %v", n+1, partitions, short.Marks(), whole.Marks())
+			}
+		}
 	}
 }
 

@@ -17,7 +17,21 @@ type Tx interface {
 	AfterEnd(f func())
 	// Is reports whether other, which may be nil, is known to stand for the same transaction.
 	Is(other Tx) bool
+	// Fate asks the database what has become of the writes that were made through this value.
+	Fate(ctx context.Context) (Fate, error)
 }
+
+// Fate is the state of the writes in a transaction.
+type Fate int
+
+const (
+	// Open means that the transaction has not ended.
+	Open Fate = iota
+	// Committed means that it has committed. A savepoint may still have undone some of the writes.
+	Committed
+	// Discarded means that it has rolled back, or that there were no writes.
+	Discarded
+)
 
 type key struct{}
 

@@ -19,8 +19,6 @@ type Request interface {
 	// Await calls read.Wait for each token, within the request's timeout. If it returns false and no error, the read
 	// proceeds as if there were no token.
 	Await(ctx context.Context, read Read) (reached bool, err error)
-	// NoteCurrent records a read that needs no wait.
-	NoteCurrent()
 	// NoteOwnWait records that the program itself waits for the request's token on a [Read.Model]. Await then leaves that
 	// model alone, because the program may have chosen to read it after a timeout.
 	NoteOwnWait(model string)
@@ -39,7 +37,8 @@ type Read struct {
 }
 
 // ErrDenied is returned by Read.Wait if the database role may read rows, but not the progress of their view.
-var ErrDenied = errors.New("the role lacks the privileges to wait for a token")
+var ErrDenied = errors.New("the role lacks the privileges to wait for a token: " +
+	`give it the grants of a reader, listed under "Database roles" in docs/operations/deployment.md`)
 
 // Reason says why a read model has not reached a token.
 type Reason uint8
@@ -84,11 +83,4 @@ func Without(ctx context.Context) context.Context {
 		return ctx
 	}
 	return With(ctx, nil)
-}
-
-// NoteCurrent calls NoteCurrent on the request of ctx, if there is one.
-func NoteCurrent(ctx context.Context) {
-	if r := From(ctx); r != nil {
-		r.NoteCurrent()
-	}
 }

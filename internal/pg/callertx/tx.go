@@ -89,6 +89,14 @@ func (t *Tx) AfterEnd(f func()) {
 	}
 }
 
+// Fate implements [joined.Tx].
+func (t *Tx) Fate(ctx context.Context) (joined.Fate, error) {
+	if e := t.ending.Load(); e != nil {
+		return e.readFate(ctx)
+	}
+	return joined.Discarded, nil
+}
+
 // Is implements [joined.Tx].
 func (t *Tx) Is(other joined.Tx) bool {
 	o, ok := other.(*Tx)

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -46,6 +47,8 @@ type Watcher struct {
 // ending holds the functions that wait for the end of one transaction. The Watcher's lock guards its fields.
 type ending struct {
 	watcher *Watcher
+	xid     string
+	fate    joined.Fate // as far as it has been read
 	latest  time.Time
 	waiting []func()
 	ended   bool
@@ -67,6 +70,30 @@ func (e *ending) add(f func()) bool {
 	return !e.ended
 }
 
+// readFate asks the server, unless the transaction is known to have ended.
+func (e *ending) readFate(ctx context.Context) (joined.Fate, error) {
+	e.watcher.mu.Lock()
+	fate := e.fate
+	e.watcher.mu.Unlock()
+	if fate != joined.Open {
+		return fate, nil
+	}
+	var status string
+	if err := e.watcher.DB.QueryRow(ctx, `SELECT pg_xact_status($1::text::xid8)`, e.xid).Scan(&status); err != nil {
+		return joined.Open, pgsql.MarkOutage(err)
+	}
+	switch status {
+	case "committed":
+		fate = joined.Committed
+	case "aborted":
+		fate = joined.Discarded
+	}
+	e.watcher.mu.Lock()
+	defer e.watcher.mu.Unlock()
+	e.fate = fate
+	return fate, nil
+}
+
 // QueueWatch adds a statement to b that makes w watch the transaction on conn, in which b runs.
 func (w *Watcher) QueueWatch(b *pgx.Batch, conn *pgx.Conn) {
 	w.Limit.queue(b, conn)
@@ -84,7 +111,7 @@ func (w *Watcher) watch(xid string, conn *pgx.Conn) *ending {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed || len(w.open) >= maxOpen {
-		return &ending{watcher: w}
+		return &ending{watcher: w, xid: xid}
 	}
 	if w.stop == nil {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -98,7 +125,7 @@ func (w *Watcher) watch(xid string, conn *pgx.Conn) *ending {
 		w.written <- struct{}{}
 	}
 	if w.open[xid] == nil {
-		w.open[xid] = &ending{watcher: w}
+		w.open[xid] = &ending{watcher: w, xid: xid}
 	}
 	if e := w.open[xid]; !e.enforced && w.Limit.appliesTo(conn) {
 		e.due = time.Now().Add(w.Limit.Max)

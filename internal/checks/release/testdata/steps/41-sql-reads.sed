@@ -1,0 +1,2 @@
+# Changelog: Add `SQLReads: commandhttp.NoSQL`
+s/commandhttp\.(Read\[[^{]*\]|Routes)\{/&SQLReads: commandhttp.NoSQL, /
