@@ -101,7 +101,7 @@ func (a AddCredit) Decide(c Customer) ([]any, error) {
 	return []any{CreditAdded(a)}, nil
 }
 
-var CustomerType = aggregate.Define("customer", Customer.Evolve, Events)
+var CustomerType = aggregate.Define("customer", Customer.Evolve, Events, aggregate.Refuses("credit_too_low", ErrCredit))
 
 // region view
 

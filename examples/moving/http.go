@@ -2,10 +2,7 @@ package main
 
 import (
 	"database/sql"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"log/slog"
 	"net/http"
 	"net/mail"
 	"strconv"
@@ -16,30 +13,38 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 )
 
-var errInvalid = errors.New("invalid request")
-
 // routes returns the shop's API, which is the same in all phases. It has no authentication.
-func (s *shop) routes() http.Handler {
+func (s *shop) routes() (http.Handler, error) {
+	api, err := commandhttp.New(commandhttp.Config{Bus: s.app.Bus(), Caller: commandhttp.Anonymous})
+	if err != nil {
+		return nil, err
+	}
 	mux := http.NewServeMux()
 	for pattern, handle := range map[string]func(*http.Request) (any, error){
 		"POST /customers": s.post, "POST /customers/{id}/{field}": s.post, "GET /customers/{id}": s.get, "DELETE /customers/{id}": s.forget,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-			if result, err := handle(r); err != nil {
-				status, text := answer(err)
-				http.Error(w, text, status)
-			} else {
-				_ = json.NewEncoder(w).Encode(result) // it fails only if the client has gone
+			result, err := handle(r)
+			if err == nil {
+				err = commandhttp.WriteJSON(w, http.StatusOK, result)
+			}
+			if err != nil {
+				api.WriteError(w, r, translate(err))
 			}
 		})
 	}
-	return http.MaxBytesHandler(mux, 4096)
+	// The old table is written in the transaction of each command, so no read has to wait for it.
+	middleware := api.Middleware(commandhttp.Routes{SQLReads: commandhttp.NoSQL})
+	return http.MaxBytesHandler(middleware(mux), 4096), nil
 }
+
+func invalid(remedy string) error { return &commandhttp.Problem{Kind: "syntax", Remedy: remedy} }
 
 // post makes the change that a form describes, and returns the customer's ID.
 func (s *shop) post(r *http.Request) (any, error) {
@@ -51,7 +56,7 @@ func (s *shop) post(r *http.Request) (any, error) {
 	var c change
 	switch field := r.PathValue("field"); {
 	case !isText(key):
-		return nil, fmt.Errorf("%w: send an Idempotency-Key of 1 to 200 bytes", errInvalid)
+		return nil, invalid("send an Idempotency-Key of 1 to 200 bytes")
 	case field == "" && validEmail && isText(name):
 		id = uuid.NewSHA1(uuid.NameSpaceURL, []byte(key)).String() // the same for a retry, and never used again
 		c = SignUp{id, email, name}
@@ -60,7 +65,7 @@ func (s *shop) post(r *http.Request) (any, error) {
 	case field == "credit" && centsErr == nil && isText(id):
 		c = AddCredit{cents}
 	default:
-		return nil, fmt.Errorf("%w: post email and name to /customers, email to /customers/ID/email, or cents to /customers/ID/credit", errInvalid)
+		return nil, invalid("post email and name to /customers, email to /customers/ID/email, or cents to /customers/ID/credit")
 	}
 	return id, s.write(r.Context(), r.URL.Path+" "+key, id, c)
 }
@@ -90,22 +95,20 @@ func (s *shop) forget(r *http.Request) (any, error) {
 	return id, s.app.Erasures().Start(r.Context(), erasure.Request{Subject: id, Actor: "shop", Reason: "the customer has asked"})
 }
 
-// answer gives a refusal the same response, whether the table or a command has refused.
-func answer(err error) (status int, text string) {
+// translate gives a refusal the same error, whether the table or a command has refused. ErrCredit is declared with
+// aggregate.Refuses, so it gets 422 and its code from either.
+func translate(err error) error {
 	var constraint string
 	if violation, ok := errors.AsType[*pgconn.PgError](err); ok {
 		constraint = violation.ConstraintName
 	}
 	switch {
-	case errors.Is(err, errInvalid):
-		return http.StatusBadRequest, err.Error()
 	case errors.Is(err, ErrUnknown), errors.Is(err, sql.ErrNoRows), errors.Is(err, privacy.ErrForgotten):
-		return http.StatusNotFound, ErrUnknown.Error()
+		return &commandhttp.Problem{Kind: "not-found", Detail: ErrUnknown.Error()}
 	case errors.Is(err, eventstore.ErrTaken), constraint == "customers_email_key":
-		return http.StatusConflict, "the address is taken"
-	case errors.Is(err, ErrCredit), constraint == "customers_credit_check":
-		return http.StatusPaymentRequired, ErrCredit.Error()
+		return &commandhttp.Problem{Kind: "value-taken", Detail: "the address is taken"}
+	case constraint == "customers_credit_check":
+		return ErrCredit
 	}
-	slog.Error("a request has failed", "error", err)
-	return http.StatusServiceUnavailable, "retry with the same key"
+	return err
 }

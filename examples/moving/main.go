@@ -65,8 +65,12 @@ func (s *shop) run(ctx context.Context, args ...string) error {
 		}
 		return s.app.Migrate(ctx)
 	case len(args) == 2 && args[0] == "serve":
+		handler, err := s.routes()
+		if err != nil {
+			return err
+		}
 		return s.app.Run(ctx, daybook.Serve(&http.Server{
-			Addr: args[1], Handler: s.routes(), ReadTimeout: 10 * time.Second,
+			Addr: args[1], Handler: handler, ReadTimeout: 10 * time.Second,
 			BaseContext: func(l net.Listener) context.Context {
 				fmt.Fprintf(s.out, "serving http://%s\n", l.Addr())
 				return context.WithoutCancel(ctx)

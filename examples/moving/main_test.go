@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -70,9 +71,13 @@ func (f fixture) request(key, request string, status int) string {
 	words := append(strings.Fields(request), "")
 	r := httptest.NewRequestWithContext(f.Context(), words[0], words[1], strings.NewReader(words[2]))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	r.Header.Set("Idempotency-Key", key)
+	if key != "" {
+		r.Header.Set("Idempotency-Key", strconv.Quote(key))
+	}
 	w := httptest.NewRecorder()
-	f.routes().ServeHTTP(w, r)
+	handler, err := f.routes()
+	exampletest.Check(f, err)
+	handler.ServeHTTP(w, r)
 	if w.Code != status {
 		f.Fatalf("%s: %d %s, want %d", request, w.Code, w.Body, status)
 	}
@@ -93,7 +98,9 @@ func (f fixture) wantRefusals() {
 	f.Helper()
 	f.request("no", "POST /customers email=EVE@example.com&name=Other", http.StatusConflict)
 	f.request("no", "POST /customers/ada/email email=eve@example.com", http.StatusConflict)
-	f.request("no", "POST /customers/ada/credit cents=-9999", http.StatusPaymentRequired)
+	if body := f.request("no", "POST /customers/ada/credit cents=-9999", http.StatusUnprocessableEntity); !strings.Contains(body, `"rule":"credit_too_low"`) {
+		f.Fatalf("the refusal %s lacks its code", body)
+	}
 	f.request("no", "POST /customers/nobody/credit cents=1", http.StatusNotFound)
 	f.request("no", "POST /customers email=nul@example.com&name=%00", http.StatusBadRequest)
 	f.request("", "POST /customers/ada/credit cents=1", http.StatusBadRequest)
@@ -144,7 +151,7 @@ func TestMovesInAndGoesBack(t *testing.T) {
 	f.do("phase commands")
 	write("in commands")
 	wantFence(commands)
-	f.request("new", "POST /customers/bob/email email=robert@example.com", http.StatusOK)
+	f.request("rename", "POST /customers/bob/email email=robert@example.com", http.StatusOK)
 	id := strings.Trim(f.request("new", "POST /customers email=bob@example.com&name=Bo", http.StatusOK), "\"\n")
 	f.wantRow(id, Customer{"bob@example.com", "Bo", 0})
 	f.do("compare")

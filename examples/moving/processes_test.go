@@ -129,7 +129,7 @@ type traffic struct {
 	keys    atomic.Int64
 	done    atomic.Int64 // successful writes
 	cut     atomic.Int64 // attempts without a response
-	faults  atomic.Int64 // responses with status 503
+	faults  atomic.Int64 // responses with status 500 or 503
 
 	mu    sync.Mutex
 	tally map[string]Customer
@@ -160,7 +160,7 @@ func (tr *traffic) send(key int64, method, path, form string) (status int, body 
 		switch {
 		case err != nil:
 			tr.cut.Add(1)
-		case response.StatusCode == http.StatusServiceUnavailable:
+		case response.StatusCode >= http.StatusInternalServerError:
 			tr.faults.Add(1)
 		default:
 			return response.StatusCode, body
@@ -193,7 +193,7 @@ func (tr *traffic) write(random *rand.Rand, ids *[]string) {
 	default:
 		cents := random.Int64N(300) - 150
 		if c.Credit += cents; c.Credit < 0 {
-			want = http.StatusPaymentRequired
+			want = http.StatusUnprocessableEntity
 		}
 		path, form, contested = "/customers/"+id+"/credit", fmt.Sprint("cents=", cents), false
 	}
@@ -377,7 +377,7 @@ func TestMovesInAndGoesBackUnderTrafficAndKills(t *testing.T) {
 	if tr.run("phase both") == nil {
 		t.Error("the shop has moved in again with streams that are out of date")
 	}
-	t.Logf("%d writes; %d attempts were cut off, and %d got status 503", tr.done.Load(), tr.cut.Load(), tr.faults.Load())
+	t.Logf("%d writes; %d attempts were cut off, and %d got status 500 or 503", tr.done.Load(), tr.cut.Load(), tr.faults.Load())
 	if tr.cut.Load() == 0 {
 		t.Error("no kill has interrupted a request")
 	}
