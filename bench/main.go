@@ -102,6 +102,7 @@ var groups = []group{
 	{"latest/rebuild", buildsFigures("latest", ledger.Builds.KeptRebuild)},
 	{"latest/kit", singleFigure(kitFigure)},
 	{"latest/http", ledgerFigures("latest", shippedLedger)},
+	{"latest/middleware", ledgerFigures("latest", routedCommands)},
 	{"latest/service", costFigures("latest", cost.KeptRate)},
 	{"latest/sagas", latestSagaFigures},
 	{"cost/50", costFigures("cost", cost.Fifty.Compare)},
