@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // definition is the untyped core of a [Type].
@@ -60,6 +61,7 @@ func define(category string, fold folding, catalog *eventstore.Catalog, opts []T
 	if err := config.check(catalog); err != nil {
 		fail("%v", err)
 	}
+	upcast.Of(catalog).Own()
 	return definition{
 		category: category, folding: fold, catalog: catalog,
 		partitionKey: config.partitionKey, mergeRules: rules, refusals: config.refusals, lifecycle: config.lifecycle,

@@ -1,6 +1,7 @@
 package eventstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -28,7 +29,7 @@ func (c *Catalog) Encode(event any) (EventData, error) {
 	if !ok {
 		return EventData{}, c.unknownGoTypeError(event)
 	}
-	data, err := personal.Marshal(r.codec, event)
+	data, err := personal.Marshal(upcast.For(r.codec, upcast.AsEvent), event)
 	var tags *tagging.Set
 	if err == nil && len(r.tags) > 0 {
 		tags, err = tagging.Of(c)[r.Name].Compute(data)
@@ -76,7 +77,8 @@ func (c *Catalog) unknownGoTypeError(event any) error {
 //   - the payload is corrupt or does not fit the Go type;
 //   - no codec reads the content type;
 //   - an upcaster fails;
-//   - newer code wrote the event ([ErrNewerVersion]);
+//   - newer code wrote the event ([ErrNewerVersion]), in a later version or, if an aggregate declares the Go type, with a
+//     value in a new field that is tagged oldcode:"wait";
 //   - the type is split or retired, which requires [Catalog.DecodeAll].
 func (c *Catalog) Decode(e RecordedEvent) (any, error) {
 	r, codec, err := c.lookup(&e)
@@ -147,12 +149,12 @@ func DecodeAs[E any](c *Catalog, e RecordedEvent) (Event[E], error) {
 		return Event[E]{}, decodeError(&e, errSplitOrRetired)
 	}
 	if exact, ok := r.reader.(*upcast.ReaderOf[E]); ok && max(e.SchemaVersion, 1) == r.Chain.Version() {
-		dropped, err := exact.Into(&event.Payload, codec, e.Data, nil, !r.warned.Load())
+		dropped, err := exact.Into(&event.Payload, codec, e.Data, nil, r.reportsDropped())
+		if len(dropped) > 0 && err == nil {
+			err = r.checkDropped(&e, dropped)
+		}
 		if err != nil {
 			return Event[E]{}, decodeError(&e, err)
-		}
-		if len(dropped) > 0 {
-			r.warnDropped(&e, dropped)
 		}
 		return event, nil
 	}
@@ -197,23 +199,29 @@ func (c *Catalog) lookup(e *RecordedEvent) (*registration, Codec, error) {
 }
 
 func (r *registration) decode(codec Codec, e *RecordedEvent) (any, error) {
-	payload, dropped, err := r.Chain.Read(codec, e.SchemaVersion, e.Data, !r.warned.Load())
+	payload, dropped, err := r.Chain.Read(codec, e.SchemaVersion, e.Data, r.reportsDropped())
+	if len(dropped) > 0 {
+		err = cmp.Or(r.checkDropped(e, dropped), err) // an upcaster may have failed for lack of the field
+	}
 	if err != nil {
 		return nil, decodeError(e, err)
-	}
-	if len(dropped) > 0 {
-		r.warnDropped(e, dropped)
 	}
 	return payload, nil
 }
 
-// warnDropped logs that decoding dropped stored fields. It logs once per type.
-func (r *registration) warnDropped(e *RecordedEvent, dropped []upcast.Dropped) {
-	if r.warned.Swap(true) {
-		return
+func (r *registration) reportsDropped() bool { return r.Owned() || !r.warned.Load() }
+
+// checkDropped fails if the type of an aggregate lacks a field that old code must not ignore. Otherwise it logs that
+// decoding dropped stored fields, once per type.
+func (r *registration) checkDropped(e *RecordedEvent, dropped []upcast.Dropped) error {
+	if err := upcast.CheckNeeded(dropped); err != nil && r.Owned() {
+		return err
 	}
-	slog.Warn("eventstore: decoding dropped stored fields: declare RenameField or DropField, unless newer code added them",
-		"type", r.Name, "schema_version", max(e.SchemaVersion, 1), "fields", fmt.Sprint(dropped), "position", e.Position.String())
+	if !r.warned.Load() && !r.warned.Swap(true) {
+		slog.Warn("eventstore: decoding dropped stored fields: declare RenameField or DropField, unless newer code added them",
+			"type", r.Name, "schema_version", max(e.SchemaVersion, 1), "fields", fmt.Sprint(dropped), "position", e.Position.String())
+	}
+	return nil
 }
 
 func decodeError(e *RecordedEvent, err error) error {

@@ -31,7 +31,7 @@ type Codec interface {
 //	integers            any value; a stored value that overflows the Go type is an error
 //	floats              any value, except NaN and infinities in JSON; a stored integer is accepted if it converts exactly
 //	strings             any bytes; JSON rejects invalid UTF-8 when encoding, and lone surrogates when decoding
-//	time.Time           stored to the nanosecond, without its zone, and decoded in UTC
+//	time.Time           stored to the nanosecond, without its zone, and decoded in UTC; a stored command keeps the zone
 //	nil and empty       distinct for slices, maps and []byte; nil pointers stay nil; a scalar decodes nil as zero
 //	omitempty           an empty slice or map is decoded as nil
 //	maps                written in key order; keys are strings, integers or types with marshal methods

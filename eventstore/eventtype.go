@@ -41,6 +41,11 @@ func EncodedAs(codec Codec) TypeOption { return func(c *typeConfig) { c.Codec = 
 // TypeOf declares the struct type E as an event type with a stored name, such as "account.deposited". The name, also
 // called the wire name, is stored with every event, so keep it when you rename or move the Go type. [NewCatalog]
 // validates the name and the type.
+//
+// A field that a later release adds needs a tag, which says what the earlier releases do without it:
+//
+//	Fee  int64  `oldcode:"wait"`   // they fail with ErrNewerVersion at an event that has a fee
+//	Note string `oldcode:"ignore"` // they read the event without the note
 func TypeOf[E any](name string, opts ...TypeOption) EventType[E] {
 	declared := upcast.Declared(append([]TypeOption{EncodedAs(Msgpack)}, opts...))
 	t := EventType[E]{name: name, codec: declared.Codec}
@@ -71,13 +76,13 @@ type registration struct {
 	steps  []upcast.Step
 	tags   []tagging.Rule
 	parts  []AnyEventType // nil unless split
-	warned atomic.Bool    // whether warnDropped has logged
+	warned atomic.Bool    // whether checkDropped has logged
 }
 
 func (r *registration) storedNames() []string { return append([]string{r.Name}, r.Former...) }
 
 // compile validates the type and builds its upcaster chain.
-func (r *registration) compile() (err error) {
+func (r *registration) compile() error {
 	label := fmt.Sprintf("event type %q (%s)", r.Name, r.goType)
 	if r.goType == nil {
 		label = fmt.Sprintf("Retired(%q)", r.Name)
@@ -116,8 +121,10 @@ func (r *registration) compile() (err error) {
 				label, hidden, hidden[0][strings.LastIndex(hidden[0], ".")+1:])
 		}
 	}
-	if r.Chain, err = upcast.NewChainWith(r.reader, r.goType, r.codec, r.steps, Msgpack, JSON, MsgpackJSONTags); err != nil {
+	chain, err := upcast.NewChainWith(r.reader, r.goType, r.codec, r.steps, Msgpack, JSON, MsgpackJSONTags)
+	if err != nil {
 		return fmt.Errorf("%s: %w", label, err)
 	}
+	r.SetChain(chain)
 	return nil
 }

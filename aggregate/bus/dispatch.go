@@ -160,7 +160,7 @@ func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (com
 		c.ID = tenancy.TagID(c.Metadata.Tenant, c.ID)
 		c.Key = c.ID.String()
 	}
-	if err := route.encodePayload(&c); err != nil {
+	if err := route.encodeForStorage(&c); err != nil {
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
 	if !generated || keydetail.MaskOf(&c.mask) != nil {

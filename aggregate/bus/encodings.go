@@ -1,6 +1,8 @@
 package bus
 
 import (
+	"bytes"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
@@ -31,6 +33,11 @@ func (r *route) encodings(c *Command) (e eventstore.Encodings, err error) {
 	e.Earlier = func(yield func([]byte) bool) {
 		if !yield(e.Data) {
 			return
+		}
+		for _, use := range []upcast.Use{upcast.Plain, upcast.AsCommand} { // it may have been sent, and now be queued, or the reverse
+			if data, err := personal.Marshal(upcast.For(r.codec, use), payload); err == nil && !bytes.Equal(data, e.Data) && !yield(data) {
+				return
+			}
 		}
 		for data := range pruner.Earlier(payload, plain) {
 			if marked, err := personal.Mark(r.codec, payload, data); err == nil && !yield(marked) {

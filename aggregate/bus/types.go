@@ -80,6 +80,9 @@ func WithoutKey() TypeOption { return func(c *typeConfig) { c.withoutKey = true 
 // inspected. Tags of other codecs are ignored. With the default codec, json:"-" can therefore keep an HTTP body from
 // setting a field.
 //
+// A stored command keeps the zones of its times. A field that a later release adds needs the tag oldcode:"wait" or
+// oldcode:"ignore"; see [eventstore.TypeOf].
+//
 // # The server's time and new IDs
 //
 // The bus sets the fields that have one of these tags, just before it calls the handler:
@@ -249,18 +252,31 @@ func (r *route) decode(contentType string, data []byte) (payload any, unknown []
 	case !ok:
 		return nil, nil, fmt.Errorf("its content type %s has no codec: send %s", quoteShort(contentType), stored.ContentType(r.chain))
 	case codec == eventstore.JSON && r.codec != eventstore.JSON: // sent by another system, which may add or omit fields
-		payload, _, err = r.chain.Decode(codec, version, data)
+		var dropped []upcast.Dropped
+		payload, dropped, err = r.chain.Decode(upcast.For(codec, upcast.AsCommand), version, data)
+		err = cmp.Or(upcast.CheckNeeded(dropped), err)
 	default:
-		payload, unknown, err = stored.Decode(r.chain, codec, version, data)
+		payload, unknown, err = stored.Decode(r.chain, upcast.For(codec, upcast.AsCommand), version, data)
 		// Without StrictFields, only strong evidence of a renamed field is an error, and never for JSON.
 		if e := stored.EvidenceOf(err); e > 0 && !r.strict && (e < stored.Strong || codec == eventstore.JSON) {
 			err = nil
 		}
+		err = cmp.Or(upcast.CheckNeeded(unknown), err)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("decode: %w", err)
 	}
 	return payload, unknown, nil
+}
+
+// encodeForStorage sets c.Data to the form that another process decodes. Unlike the form that is compared when a key is
+// reused, it has the zones of the times, and names the fields that old code must not ignore.
+func (r *route) encodeForStorage(c *Command) (err error) {
+	if c.Data, err = personal.Marshal(upcast.For(r.codec, upcast.AsCommand), c.Payload); err != nil {
+		return fmt.Errorf("encode: %w", err)
+	}
+	c.ContentType = stored.ContentType(r.chain)
+	return nil
 }
 
 // StoredTypes returns the Go type, codec and upcasters of each registered command, by wire name. It exists for the
@@ -275,8 +291,9 @@ func (b *Bus) StoredTypes() map[string]*upcast.Chain {
 	return chains
 }
 
-// CheckStored decodes a stored command without executing it, and returns the fields that its Go type lacks. It exists
-// for the dispatcher of package commands, which leaves such a command to a newer release.
+// CheckStored decodes a stored command without executing it. For the call of a saga, whose state declares no new fields,
+// it returns those that the Go type lacks. It exists for the dispatcher of package commands, which leaves such a command
+// to a newer release.
 //
 // Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (b *Bus) CheckStored(name, contentType string, data []byte) (unknown []upcast.Dropped, err error) {
@@ -285,7 +302,9 @@ func (b *Bus) CheckStored(name, contentType string, data []byte) (unknown []upca
 		return nil, &UnknownCommandError{Type: name, reason: "register one with bus.Handle or daybook.Command"}
 	}
 	defer recoverDecodePanic(&err)
-	_, unknown, err = r.decode(contentType, data)
+	if _, unknown, err = r.decode(contentType, data); !r.info.Call {
+		return nil, err
+	}
 	return unknown, err
 }
 

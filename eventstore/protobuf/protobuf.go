@@ -9,8 +9,8 @@
 //
 // # Changing a message
 //
-// Shapes identify fields and enum values by number, so adding or renaming one needs no declaration. To remove one,
-// reserve its number and declare it with [eventstore.DropField]. A changed number or type needs [eventstore.Upcast]
+// Shapes identify fields and enum values by number, so renaming one needs no declaration. List a new field in [OldCode].
+// To remove one, reserve its number and declare it with [eventstore.DropField]. A changed number or type needs [eventstore.Upcast]
 // from a copy of the old message. Upcast also converts a struct that a built-in codec stored into a message.
 //
 // # Limits
@@ -40,7 +40,7 @@ import (
 // the decoded message. A known field that was stored with another wire type is an error.
 var Codec eventstore.Codec = codec{}
 
-type codec struct{}
+type codec struct{ oldCode *OldCode } // nil in Codec
 
 var _ upcast.TypeChecker = codec{}
 
@@ -70,7 +70,7 @@ func isMessage(t reflect.Type) bool {
 	return ok && len(state.Index) == 1
 }
 
-func (codec) Marshal(v any) ([]byte, error) {
+func (c codec) Marshal(v any) ([]byte, error) {
 	if variable, ok := pointerVariable(v); ok {
 		v = variable.Interface()
 	}
@@ -78,7 +78,11 @@ func (codec) Marshal(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	if err != nil || c.oldCode == nil {
+		return data, err
+	}
+	return c.oldCode.appendWaits(data, m.ProtoReflect()), nil
 }
 
 // Unmarshal decodes into v, which is a message or the address of a variable that receives a new one.
@@ -100,8 +104,8 @@ func (codec) UnmarshalReport(data []byte, v any) ([]upcast.Dropped, error) {
 	if err := proto.Unmarshal(data, m); err != nil {
 		return nil, err
 	}
-	var unknown unknownFields
-	unknown.visit(m.ProtoReflect())
+	unknown := unknownFields{waits: takeWaits(m.ProtoReflect())}
+	walk(m.ProtoReflect(), nil, unknown.inspect)
 	return unknown.dropped, unknown.err
 }
 
@@ -128,12 +132,14 @@ const maxReported = 32
 // unknownFields inspects the bytes that proto.Unmarshal assigned to no field. They include values whose field changed
 // its wire type, which would otherwise read as zero.
 type unknownFields struct {
+	waits   []string // the paths that old code must not ignore
 	dropped []upcast.Dropped
 	err     error
 }
 
-func (u *unknownFields) visit(m protoreflect.Message) {
-	u.inspect(m.Descriptor(), m.GetUnknown())
+// walk visits m and the messages in it, each with the numbers of the fields that lead to it.
+func walk(m protoreflect.Message, path []protowire.Number, visit func(protoreflect.Message, []protowire.Number)) {
+	visit(m, path)
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		switch f := fields.Get(i); {
@@ -141,19 +147,20 @@ func (u *unknownFields) visit(m protoreflect.Message) {
 		case f.IsList():
 			list := m.Get(f).List()
 			for k := range list.Len() {
-				u.visit(list.Get(k).Message())
+				walk(list.Get(k).Message(), append(path, f.Number()), visit)
 			}
 		case !f.IsMap():
-			u.visit(m.Get(f).Message())
+			walk(m.Get(f).Message(), append(path, f.Number()), visit)
 		case f.MapValue().Message() != nil:
 			for _, value := range m.Get(f).Map().Range {
-				u.visit(value.Message())
+				walk(value.Message(), append(path, f.Number()), visit)
 			}
 		}
 	}
 }
 
-func (u *unknownFields) inspect(message protoreflect.MessageDescriptor, raw []byte) {
+func (u *unknownFields) inspect(m protoreflect.Message, path []protowire.Number) {
+	message, raw := m.Descriptor(), m.GetUnknown()
 	for len(raw) > 0 && u.err == nil {
 		number, _, size := protowire.ConsumeField(raw)
 		if u.err = protowire.ParseError(size); u.err != nil {
@@ -165,7 +172,8 @@ func (u *unknownFields) inspect(message protoreflect.MessageDescriptor, raw []by
 			return
 		}
 		found := upcast.Dropped{Path: fmt.Sprintf("#%d of %s", number, message.Name())}
-		if !message.ReservedRanges().Has(number) && len(u.dropped) < maxReported && !slices.Contains(u.dropped, found) {
+		found.Needed = len(u.waits) > 0 && slices.Contains(u.waits, pathOf(path, number))
+		if !message.ReservedRanges().Has(number) && (len(u.dropped) < maxReported || found.Needed) && !slices.Contains(u.dropped, found) {
 			u.dropped = append(u.dropped, found)
 		}
 	}

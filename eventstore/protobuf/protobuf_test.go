@@ -3,6 +3,7 @@ package protobuf_test
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -101,6 +102,33 @@ func TestUnknownFieldsAreReportedUnlessReserved(t *testing.T) {
 	dropped, err := upcast.Unmarshal(protobuf.Codec, stored.Data, new(finepb.PaidWithoutCents), nil, true)
 	livetest.Check(t, err)
 	wantText(t, dropped, "[#2 of PaidWithoutCents]")
+}
+
+func TestOldCodeWaitsOnlyForANewFieldThatItNeeds(t *testing.T) {
+	t.Parallel()
+	with := func(o protobuf.OldCode) *eventstore.Catalog {
+		return eventstore.NewCatalog(eventstore.TypeOf[*finepb.PaidRenamed]("noted", eventstore.EncodedAs(o.Codec())))
+	}
+	old := eventstore.NewCatalog(eventstore.TypeOf[*finepb.Paid]("noted", asProtobuf))
+	upcast.Of(old).Own()
+	waits, ignores, noted := with(protobuf.OldCode{Wait: []string{"note"}}), with(protobuf.OldCode{Ignore: []string{"note"}}), &finepb.PaidRenamed{Sum: 5, Note: "late"}
+	if _, err := old.Decode(record(t, waits, noted)); !errors.Is(err, eventstore.ErrNewerVersion) {
+		t.Errorf("got %v, want ErrNewerVersion", err)
+	}
+	for _, e := range []eventstore.RecordedEvent{record(t, waits, &finepb.PaidRenamed{Sum: 5}), record(t, ignores, noted)} {
+		_, err := old.Decode(e)
+		livetest.Check(t, err)
+	}
+	if got, err := eventstore.DecodeAs[*finepb.PaidRenamed](waits, record(t, waits, noted)); err != nil || !proto.Equal(got.Payload, noted) {
+		t.Errorf("got %v, %v, want %v", got.Payload, err, noted)
+	}
+	recorded := shape.Set{Types: upcast.Of(old)}.Entries()
+	for catalog, want := range map[*eventstore.Catalog]string{waits: "[]", ignores: "[]", with(protobuf.OldCode{}): `OldCode{Wait: []string{"note"}}`} {
+		got := fmt.Sprint(shape.Scope{Set: shape.Set{Kind: shape.Event, Types: upcast.Of(catalog)}}.Undeclared(recorded...))
+		if !strings.Contains(got, want) || want == "[]" && got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
 }
 
 func toZigzag(p *finepb.Paid) (*finepb.PaidZigzag, error) {

@@ -3,19 +3,29 @@ package protobuf
 import (
 	"fmt"
 	"reflect"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // Shape implements shape.Describer.
-func (codec) Shape(t reflect.Type) *shape.Node {
+func (c codec) Shape(t reflect.Type) *shape.Node {
 	if !isMessage(t) {
 		return &shape.Node{Kind: "unreadable " + t.String()}
 	}
-	return shapes{}.message(reflect.Zero(t).Interface().(proto.Message).ProtoReflect().Descriptor())
+	all := shapes{}
+	root := all.message(reflect.Zero(t).Interface().(proto.Message).ProtoReflect().Descriptor())
+	for _, node := range all {
+		for name, f := range node.Fields {
+			_, label, _ := strings.Cut(name, " ")
+			f.OldCode = c.oldCode.choiceFor(label)
+		}
+	}
+	return root
 }
 
 // shapes holds one node per message, so that a recursive message becomes a cycle.
@@ -60,7 +70,8 @@ func enumShape(values protoreflect.EnumValueDescriptors) *shape.Node {
 	node := &shape.Node{Kind: shape.Struct, Fields: map[string]*shape.Field{}}
 	for i := range values.Len() {
 		v := values.ByNumber(values.Get(i).Number()) // the first of several aliases
-		node.Fields[fmt.Sprintf("#%d %s", v.Number(), v.Name())] = &shape.Field{Node: &shape.Node{Kind: "enum value"}, Optional: true}
+		// Old code keeps the number of a value that it lacks, so a new value needs no declaration.
+		node.Fields[fmt.Sprintf("#%d %s", v.Number(), v.Name())] = &shape.Field{Node: &shape.Node{Kind: "enum value"}, OldCode: upcast.Ignore, Optional: true}
 	}
 	return node
 }

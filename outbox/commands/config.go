@@ -60,9 +60,9 @@ type Config struct {
 	// the time is up, the command fails and is not retried. The same applies if a handler loads an event of an unknown
 	// type. Default 0, which fails such commands at once; 2 minutes in a daybook.App.
 	//
-	// A command with a value in an unknown field also waits, and then runs without that field. A command that this code
-	// might misread (see [bus.Upcasters]), or whose handler loads an event of a newer version, waits and then fails.
-	// For these two cases, 0 means 2 minutes.
+	// A command that this code might misread (see [bus.Upcasters]), that has a value in a new field with the tag
+	// oldcode:"wait", or whose handler loads an event of a newer version, waits and then fails. For these cases, 0 means
+	// 2 minutes. A saga's call with a value in an unknown field also waits, and then runs without that field.
 	WaitForHandler time.Duration
 	// KeepOperations is how long an operation can be queried after it finishes. Enqueuing the same key after that
 	// creates a new operation with the same ID. It gets the first outcome if the store still has the key. The

@@ -18,6 +18,10 @@ type (
 	refundAmount  struct{ Amount int }
 	refundSum     struct{ Sum int }
 	refundWithFee struct{ Amount, Fee int }
+	refundLessFee struct {
+		Amount int
+		Fee    int `oldcode:"wait"`
+	}
 )
 
 // echoBus handles a refund by returning it as the result, or by failing with err.
@@ -32,7 +36,7 @@ func echoBus[C any](err error, steps ...eventstore.TypeOption) *bus.Bus {
 func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	old, added := echoBus[refundAmount](nil), echoBus[refundWithFee](nil)
+	old, added := echoBus[refundAmount](nil), echoBus[refundLessFee](nil)
 	migrated := echoBus[refundSum](nil, eventstore.RenameField(1, "Amount", "Sum"))
 	for name, c := range map[string]struct {
 		payload                 any
@@ -44,7 +48,7 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 		"newer command": {refundSum{500}, migrated, old, migrated, "newer", `{"Sum":500}`, bus.OperationFailed},
 		"newer event":   {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrNewerVersion), old, "newer", `{"Amount":500}`, bus.OperationFailed},
 		"unknown event": {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrUnknownType), old, "unknown event", `{"Amount":500}`, bus.OperationFailed},
-		"added field":   {refundWithFee{500, 7}, added, old, added, `"Fee"`, `{"Amount":500,"Fee":7}`, bus.OperationDone},
+		"added field":   {refundLessFee{500, 7}, added, old, added, `"Fee"`, `{"Amount":500,"Fee":7}`, bus.OperationFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -85,7 +89,7 @@ func TestCommandWithARemovedFieldRunsAtOnce(t *testing.T) {
 		f.bus = echoBus[refundWithFee](nil)
 		id := f.send(refundWithFee{500, 7})
 		f.bus = later
-		f.run(Config{})
+		f.run(Config{WaitForHandler: time.Hour})
 		if got := string(f.awaitState(id, bus.OperationDone).Result); got != `{"Amount":500}` {
 			t.Errorf("the handler received %s", got)
 		}

@@ -20,17 +20,32 @@ const maxDepth = 1000
 // InvalidArgFunc builds the error for an invalid argument of Marshal or Unmarshal.
 type InvalidArgFunc func(field string, v any, reason, remedy string) error
 
-func NewMsgpack(invalid InvalidArgFunc) *Msgpack {
-	return &Msgpack{planner{dialect: dialectMsgpack, invalid: invalid}}
+func NewMsgpack(invalid InvalidArgFunc) *Msgpack { return newMsgpack(dialectMsgpack, invalid) }
+
+func newMsgpack(d dialect, invalid InvalidArgFunc) *Msgpack {
+	variants := new([upcast.AsCommand + 1]upcast.Codec)
+	for use := range variants {
+		variants[use] = &Msgpack{planner{dialect: d, use: upcast.Use(use), variants: variants, invalid: invalid}}
+	}
+	return variants[upcast.Plain].(*Msgpack)
 }
 
 func NewJSON(invalid InvalidArgFunc) *JSON {
-	return &JSON{planner{dialect: dialectJSON, invalid: invalid}}
+	variants := new([upcast.AsCommand + 1]upcast.Codec)
+	for use := range variants {
+		variants[use] = &JSON{planner{dialect: dialectJSON, use: upcast.Use(use), variants: variants, invalid: invalid}}
+	}
+	return variants[upcast.Plain].(*JSON)
 }
+
+// For implements upcast.Annotator.
+func (p *planner) For(use upcast.Use) upcast.Codec { return p.variants[use] }
 
 // planner builds and caches the plans of one codec.
 type planner struct {
 	dialect  dialect
+	use      upcast.Use
+	variants *[upcast.AsCommand + 1]upcast.Codec // the codec for each use
 	invalid  InvalidArgFunc
 	plans    sync.Map // reflect.Type -> *planResult
 	personal sync.Map // *plan -> *personalPlan
@@ -79,7 +94,7 @@ func (p *planner) planOf(t reflect.Type) (*plan, error) {
 	}
 	result, ok := p.plans.Load(t)
 	if !ok {
-		plan, err := buildPlan(t, p.dialect)
+		plan, err := buildPlan(t, p.dialect, p.use)
 		result, _ = p.plans.LoadOrStore(t, &planResult{t, plan, err})
 	}
 	found := result.(*planResult)

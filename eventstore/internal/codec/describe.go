@@ -47,7 +47,7 @@ func (d describer) nodeOf(p *plan) *shapes.Node {
 	case shapeStruct:
 		n.Kind, n.IgnoreCase, n.Fields = shapes.Struct, d.json, map[string]*shapes.Field{}
 		for _, f := range p.fields {
-			n.Fields[f.name] = &shapes.Field{Node: d.fieldNode(p, f), Optional: f.omitEmpty, NeedsValue: !d.holdsNil(f.plan)}
+			n.Fields[f.name] = &shapes.Field{Node: d.fieldNode(p, f), OldCode: f.oldCode, Optional: f.omitEmpty, NeedsValue: !d.holdsNil(f.plan)}
 			n.IgnoreCase = n.IgnoreCase && !f.exactCase
 		}
 		for name, i := range p.byName {

@@ -14,11 +14,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // JSON is an eventstore.Codec that wraps encoding/json. Before encoding, it rejects values that JSON would alter. After
-// decoding, it converts times to UTC.
+// decoding, it converts times to UTC, except those of commands.
 type JSON struct{ planner }
 
 func (c *JSON) ContentType() string { return "application/json" }
@@ -51,7 +52,25 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 			return nil, err
 		}
 	}
+	if waits := c.waitsOf(p, value); len(waits) > 0 {
+		data = withJSONMember(data, upcast.WaitMember, waits)
+	}
+	if c.use == upcast.AsCommand && p.hasTime && p.shape == shapeStruct {
+		if zones := jsonZonesOf(value); len(zones) > 0 {
+			data = withJSONMember(data, upcast.ZonesMember, zones)
+		}
+	}
 	return data, nil
+}
+
+// withJSONMember adds a member to the end of an encoded object.
+func withJSONMember[T []string | map[string]string](object []byte, name string, texts T) []byte {
+	separator := ","
+	if string(object) == "{}" {
+		separator = ""
+	}
+	value, _ := json.Marshal(texts) // strings always encode
+	return fmt.Appendf(object[:len(object)-1], "%s%q:%s}", separator, name, value)
 }
 
 func invalidMarshaledText() error {
@@ -159,41 +178,42 @@ func (c *JSON) Unmarshal(data []byte, v any) error {
 		}
 		return err
 	}
-	if p.hasTime {
-		setUTC(p, value)
+	if p.hasTime && c.use == upcast.AsCommand {
+		return restoreJSONZones(p, value, data)
 	}
+	setTimes(p, value, time.Time.UTC)
 	return nil
 }
 
-// setUTC converts every time in v to UTC. v must be addressable. It has no cycles, because it was just decoded.
-func setUTC(p *plan, v reflect.Value) {
+// setTimes replaces every time in v by the result of convert. v must be addressable. It has no cycles, because it was just decoded.
+func setTimes(p *plan, v reflect.Value, convert func(time.Time) time.Time) {
 	if !p.hasTime {
 		return
 	}
 	switch p.shape {
 	case shapeTime:
 		t := v.Addr().Interface().(*time.Time)
-		*t = t.UTC()
+		*t = convert(*t)
 	case shapeWrapper:
-		setUTC(p.elem, v.Field(0))
+		setTimes(p.elem, v.Field(0), convert)
 	case shapePointer:
 		if !v.IsNil() {
-			setUTC(p.elem, v.Elem())
+			setTimes(p.elem, v.Elem(), convert)
 		}
 	case shapeSlice, shapeArray:
 		for i := range v.Len() {
-			setUTC(p.elem, v.Index(i))
+			setTimes(p.elem, v.Index(i), convert)
 		}
 	case shapeMap:
 		for _, key := range v.MapKeys() {
 			elem := reflect.New(p.elem.typ).Elem()
 			elem.Set(v.MapIndex(key))
-			setUTC(p.elem, elem)
+			setTimes(p.elem, elem, convert)
 			v.SetMapIndex(key, elem)
 		}
 	case shapeStruct:
 		for i := range p.fields {
-			setUTC(p.fields[i].plan, fieldOf(v, &p.fields[i]))
+			setTimes(p.fields[i].plan, fieldOf(v, &p.fields[i]), convert)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 var (
@@ -100,7 +101,12 @@ func (r *msgpackReader) decodeValue(p *plan, v reflect.Value, depth int) error {
 		copy(v.Bytes(), data)
 		return nil
 	case shapeTime:
-		t, err := r.readTime()
+		var t time.Time
+		if code == codeZonedTime {
+			t, err = r.readZonedTime()
+		} else {
+			t, err = r.readTime()
+		}
 		if err != nil {
 			return r.explainError(p, code, err)
 		}
@@ -216,7 +222,7 @@ func (r *msgpackReader) decodeStruct(p *plan, v reflect.Value, code byte, depth 
 		if i >= len(p.fields) || p.fields[i].name != string(name) {
 			known := false
 			if i, known = p.byName[string(name)]; !known {
-				r.sawUnknown = true
+				r.sawUnknown = r.sawUnknown || depth > 1 || string(name) != upcast.WaitMember
 				if err := r.skip(depth); err != nil {
 					return err
 				}

@@ -47,6 +47,9 @@ func (c *Msgpack) Marshal(v any) ([]byte, error) {
 	written, err := appendValue((*buf)[:0], p, value, 0)
 	var data []byte
 	if err == nil {
+		if waits := c.waitsOf(p, value); len(waits) > 0 {
+			written = withMsgpackWaits(written, waits)
+		}
 		data = bytes.Clone(written)
 	}
 	if cap(written) <= maxScratch && written != nil {
@@ -83,6 +86,9 @@ func appendValue(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) 
 	case shapeByteArray:
 		return appendBytes(b, v.Bytes()), nil
 	case shapeTime:
+		if p.keepsZone {
+			return appendZonedTime(b, v.Interface().(time.Time)), nil
+		}
 		return appendTime(b, v.Interface().(time.Time)), nil
 	case shapeMarshaler:
 		return appendMarshaler(b, p, v)

@@ -77,7 +77,9 @@ func (l *locator) walk(p *plan, v reflect.Value, span member, subject reflect.Va
 
 func (l *locator) walkField(p *plan, owner reflect.Value, m member, inherited reflect.Value) error {
 	i, known := p.byName[m.name]
-	if !known { // the member could hold a personal value, which would stay in clear text
+	if upcast.IsAnnotation(m.name) {
+		return nil
+	} else if !known { // the member could hold a personal value, which would stay in clear text
 		return &fieldError{reason: fmt.Sprintf("%s has personal fields, but is not encoded by its fields", p.typ), remedy: "simplify its tags and embedded types"}
 	}
 	s := l.structs[p]

@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"math/big"
 	"reflect"
+	"slices"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // dialect selects the encoding and the struct tags that a codec uses.
@@ -52,6 +55,8 @@ type plan struct {
 	fields []fieldPlan
 	byName map[string]int // stored name or alias -> index in fields
 
+	keepsZone bool // the time is stored with its zone
+	hasWait   bool // the type contains a field that is tagged oldcode:"wait"
 	hasTime   bool // the type contains a time.Time
 	needsAddr bool // encoding needs an addressable value, for a pointer receiver or a byte array
 }
@@ -62,6 +67,7 @@ type fieldPlan struct {
 	index     []int
 	header    []byte // name, encoded as a MessagePack string
 	omitEmpty bool
+	oldCode   upcast.OldCode
 	exactCase bool // JSON does not read the field from a name in another case
 	plan      *plan
 }
@@ -80,7 +86,7 @@ type planBuilder struct {
 	errs    []error
 }
 
-func buildPlan(t reflect.Type, d dialect) (*plan, error) {
+func buildPlan(t reflect.Type, d dialect, use upcast.Use) (*plan, error) {
 	b := &planBuilder{dialect: d, plans: map[reflect.Type]*plan{}, paths: map[*plan]string{}}
 	root := b.plan(t, "")
 	b.checkMapValues()
@@ -88,6 +94,10 @@ func buildPlan(t reflect.Type, d dialect) (*plan, error) {
 		return nil, fmt.Errorf("type %s cannot be stored: %w", t, errors.Join(b.errs...))
 	}
 	for _, p := range b.order {
+		p.keepsZone = p.shape == shapeTime && use == upcast.AsCommand
+		p.hasWait = p.reaches(func(q *plan) bool {
+			return slices.ContainsFunc(q.fields, func(f fieldPlan) bool { return f.oldCode == upcast.Wait })
+		}, map[*plan]bool{})
 		p.hasTime = p.reaches(func(q *plan) bool { return q.shape == shapeTime }, map[*plan]bool{})
 		p.needsAddr = p.reaches(func(q *plan) bool {
 			return q.shape == shapeMarshaler && q.marshaler.pointerReceiver || q.shape == shapeByteArray

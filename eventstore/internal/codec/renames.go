@@ -73,6 +73,7 @@ func collisionError(f *fieldPlan) error {
 type dropReport struct {
 	path    []string
 	dropped []upcast.Dropped
+	waits   []byte // the value of the payload's [upcast.WaitMember]
 }
 
 // add records the unknown fields of the struct at d.path. Their Path must hold only the field name. If none of a nested
@@ -122,8 +123,10 @@ func (c *Msgpack) UnmarshalFields(data []byte, v any, renames upcast.Renames, re
 		return nil, err
 	}
 	r.pos, r.report = 0, &dropReport{}
-	err := c.decode(&r, v)
-	return r.report.dropped, err
+	if err := c.decode(&r, v); err != nil {
+		return nil, err
+	}
+	return markNeeded(c, r.report.dropped, r.report.waits)
 }
 
 // decodeChangedStruct is the slow path of decodeStruct. It decodes n stored fields into v, applies renames and reports
@@ -137,6 +140,15 @@ func (r *msgpackReader) decodeChangedStruct(p *plan, v reflect.Value, n, depth i
 		name, err := r.readBytes()
 		if err != nil {
 			return fieldNameError(err)
+		}
+		if start := r.pos; depth == 1 && string(name) == upcast.WaitMember {
+			if err := r.skip(depth); err != nil {
+				return err
+			}
+			if r.report != nil {
+				r.report.waits = r.data[start:r.pos]
+			}
+			continue
 		}
 		i := p.lookup(name, renames)
 		recognized, r.sawUnknown = recognized || i != fieldUnknown, r.sawUnknown || i == fieldUnknown
@@ -214,8 +226,10 @@ func (c *JSON) UnmarshalFields(data []byte, v any, renames upcast.Renames, repor
 		return nil, err
 	}
 	w = jsonWalker{data: data, renames: renames, report: &dropReport{}}
-	err = w.walkValue(p)
-	return w.report.dropped, err
+	if err := w.walkValue(p); err != nil {
+		return nil, err
+	}
+	return markNeeded(c, w.report.dropped, w.report.waits)
 }
 
 // jsonWalker visits the field names in a JSON document. The document must have passed validation by encoding/json,
@@ -308,6 +322,15 @@ func (w *jsonWalker) walkStruct(p *plan) error {
 		name, err := w.readName()
 		if err != nil {
 			return err
+		}
+		if upcast.IsAnnotation(string(name)) {
+			w.peekToken()
+			start = w.pos
+			_ = w.walkValue(nil) // only a struct can fail
+			if w.report != nil && len(w.report.path) == 0 && string(name) == upcast.WaitMember {
+				w.report.waits = w.data[start:w.pos]
+			}
+			continue
 		}
 		// Stored fields are usually in struct order, so try the next field first.
 		if i++; renames != nil || i < 0 || i >= len(p.fields) || p.fields[i].name != string(name) {

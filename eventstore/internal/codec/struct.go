@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 type fieldTag struct {
@@ -57,16 +58,33 @@ func (b *planBuilder) planFields(p *plan, byName map[string]int, t reflect.Type,
 		if field.name == "" {
 			field.name = f.Name
 		}
+		field.oldCode = b.oldCodeAt(p.typ, fieldIndex, fieldPath)
 		field.header = appendText(nil, field.name)
 		field.plan = b.plan(f.Type, fieldPath)
 		for _, name := range append([]string{field.name}, tag.aliases...) {
 			if other, taken := byName[name]; taken && other < len(p.fields) {
 				b.refuse(fieldPath, fmt.Sprintf("is stored as %q, like field %s", name, p.fields[other].goName), "rename one of them with a tag")
 			}
+			if upcast.IsAnnotation(name) {
+				b.refuse(fieldPath, fmt.Sprintf("is stored as %q, which Daybook reserves", name), "rename it with a tag")
+			}
 			byName[name] = len(p.fields)
 		}
 		p.fields = append(p.fields, field)
 	}
+}
+
+// oldCodeAt returns the tag oldcode of a field of t, or else that of the embedded struct to which it belongs.
+func (b *planBuilder) oldCodeAt(t reflect.Type, index []int, path string) upcast.OldCode {
+	for ; len(index) > 0; index = index[:len(index)-1] {
+		text, tagged := t.FieldByIndex(index).Tag.Lookup(upcast.OldCodeTag)
+		if choice := upcast.OldCode(text); choice == upcast.Wait || choice == upcast.Ignore {
+			return choice
+		} else if tagged {
+			b.refuse(path, fmt.Sprintf("has the tag `oldcode:%q`", text), "write `oldcode:\"wait\"` or `oldcode:\"ignore\"`")
+		}
+	}
+	return ""
 }
 
 // planEmbedded inlines or rejects the embedded field f. It returns false if f must be stored like a named field
@@ -195,7 +213,7 @@ const jsonTagsContentType = "application/vnd.daybook.json-tags+msgpack"
 
 // NewMsgpackJSONTags returns the MessagePack codec that honours json tags.
 func NewMsgpackJSONTags(invalid InvalidArgFunc) *Msgpack {
-	return &Msgpack{planner{dialect: dialectJSONTags, invalid: invalid}}
+	return newMsgpack(dialectJSONTags, invalid)
 }
 
 // applyJSONTag combines the json tag of f, a field of owner, with its parsed msgpack tag. The json name takes

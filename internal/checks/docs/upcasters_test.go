@@ -17,6 +17,17 @@ func _() *eventstore.Catalog {
 }
 
 func _() *eventstore.Catalog {
+	// region added
+	type Withdrawn struct {
+		Cents int64
+		Fee   int64  `oldcode:"wait"`   // old code would compute a wrong balance
+		Note  string `oldcode:"ignore"` // old code is right without it
+	}
+	// endregion
+	return eventstore.NewCatalog(eventstore.TypeOf[Withdrawn]("account.withdrawn"))
+}
+
+func _() *eventstore.Catalog {
 	// region split
 	type Moved struct{ City, Phone string }
 	type CityChanged struct{ City string }

@@ -58,9 +58,12 @@ func (s *tableSite) waitForNewerCode() {
 func TestEventTableRefusesChangedEvents(t *testing.T) {
 	t.Parallel()
 	type (
-		wider  struct{ Kilos, Scale int }
+		wider struct {
+			Kilos int
+			Scale int `oldcode:"ignore"`
+		}
 		hidden struct {
-			Owner string `privacy:"subject"`
+			Owner string `privacy:"subject" oldcode:"ignore"`
 			Kilos int    `privacy:"personal"`
 		}
 		sameFields struct{ Kilos int }
@@ -108,7 +111,10 @@ func TestEventTableGainsATypeDuringARollingDeploy(t *testing.T) {
 	wantRows(t, s.pool, `weighed {"Kilos": 2}`, `painted {"Colour": "red"}`)
 
 	livetest.Check(t, s.release(1, weighedV1).Migrate(t.Context())) // a rollback starts
-	type repainted struct{ Colour, Finish string }
+	type repainted struct {
+		Colour string
+		Finish string `oldcode:"ignore"`
+	}
 	wantShapeError(t, s.release(1, weighedV1, eventstore.TypeOf[repainted]("painted")).Migrate(t.Context()), "painted")
 }
 

@@ -31,10 +31,10 @@ type (
 	goldenText   struct{ Amount string }
 	goldenNote   struct {
 		Amount int64
-		Note   string
+		Note   string `oldcode:"ignore"`
 	}
 	goldenAlias struct {
-		Sum int64 `msgpack:",alias:Amount"`
+		Sum int64 `msgpack:",alias:Amount" oldcode:"wait"`
 	}
 	goldenTree struct {
 		Left, Right []goldenTree
@@ -153,6 +153,21 @@ func TestGoldenFileRefusesUndeclaredChanges(t *testing.T) {
 			g.wantRefused(goldenUses[goldenSum](drop)[use], `"Amount" would be lost`)
 			g.wantRefused(goldenUses[goldenNote]()[use], "version 2")
 		})
+	}
+}
+
+func TestGoldenFileAsksWhatOldCodeDoesWithoutAField(t *testing.T) {
+	type untagged struct{ Amount, Fee int64 }
+	type waits struct {
+		Amount int64
+		Fee    int64 `oldcode:"wait"`
+	}
+	for _, use := range []string{"aggregate", "command"} {
+		g := newGoldenFile(t)
+		g.wantAccepted(goldenUses[goldenAmount]()[use], "does not exist")
+		g.wantRefused(goldenUses[untagged]()[use], `field "Fee" of e2e_test.untagged is new`)
+		g.wantAccepted(goldenUses[waits]()[use], "old code waits for")
+		g.wantRefused(goldenUses[untagged]()[use], "no longer says")
 	}
 }
 

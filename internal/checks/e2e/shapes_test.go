@@ -32,10 +32,12 @@ import (
 // These types are versions of one event in different releases.
 type (
 	paidAmount struct{ Amount int64 }
-	paidSum    struct{ Sum int64 }
-	paidNoted  struct {
-		Amount int64
-		Note   string `msgpack:",omitempty"`
+	paidSum    struct {
+		Sum int64 `oldcode:"ignore"`
+	}
+	paidNoted struct {
+		Amount int64  `oldcode:"ignore"` // one test adds it
+		Note   string `msgpack:",omitempty" oldcode:"ignore"`
 	}
 	paidAs[T any] struct{ Amount T }
 )

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // Kinds of [Node]. Scalars use Go's names, such as "int64", or those of their codec. These texts are stored.
@@ -49,9 +51,10 @@ type Node struct {
 	renames map[string]string // in a [Reading], the field that receives each other stored name, or "" if it is dropped
 }
 
-// Field is a field of a struct. Only its Node is stored.
+// Field is a field of a struct. Only its Node is stored, and whether OldCode is [upcast.Wait].
 type Field struct {
 	*Node
+	OldCode    upcast.OldCode
 	Aliases    []string
 	Optional   bool // a payload may omit it
 	NeedsValue bool // it cannot be nil, so null would read as zero
@@ -110,7 +113,7 @@ func joinPath(names ...string) string {
 
 // MarshalJSON writes a scalar as its kind, a struct as an object, a list as ["list", elem] and a map as ["map", key,
 // elem]. If a node occurs again, as in a recursive type, it is written as a reference: "@" followed by the path of its
-// first occurrence.
+// first occurrence. The key [upcast.WaitMember] of a struct lists the fields that old code must not ignore.
 func (n *Node) MarshalJSON() ([]byte, error) { return json.Marshal(n.tree("@", map[*Node]string{})) }
 
 func (n *Node) tree(path string, seen map[*Node]string) any {
@@ -123,8 +126,13 @@ func (n *Node) tree(path string, seen map[*Node]string) any {
 	seen[n] = path
 	if n.Kind == Struct {
 		fields := map[string]any{}
+		var waits []string
 		for _, name := range n.fieldNames() {
 			fields[name] = n.Fields[name].tree(path+"."+joinPath(name), seen)
+			if n.Fields[name].OldCode == upcast.Wait {
+				waits = append(waits, name)
+				fields[upcast.WaitMember] = waits
+			}
 		}
 		return fields
 	}
@@ -159,12 +167,17 @@ func (n *Node) parse(tree any, path string, seen map[string]*Node) (_ *Node, err
 		}
 	case map[string]any:
 		seen[path], n.Kind, n.Fields = n, Struct, map[string]*Field{}
+		waits, _ := tree[upcast.WaitMember].([]any)
+		delete(tree, upcast.WaitMember)
 		for _, name := range slices.Sorted(maps.Keys(tree)) {
 			field, err := new(Node).parse(tree[name], path+"."+joinPath(name), seen)
 			if err != nil {
 				return nil, err
 			}
 			n.Fields[name] = &Field{Node: field}
+			if slices.Contains(waits, any(name)) {
+				n.Fields[name].OldCode = upcast.Wait
+			}
 		}
 		return n, nil
 	case []any:

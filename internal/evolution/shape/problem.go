@@ -22,6 +22,7 @@ const (
 	NoCodec                      // no codec reads the stored content type
 	Renumbered                   // a field's number has changed, or was reused for another field
 	Zeroed                       // an unmarshal method decodes a stored value to zero, which may be intended
+	Undeclared                   // a new field does not say what old code does without it
 
 	// Only an exact [Survey] reports these.
 	Null     // a value is null or damaged, and its Go type cannot be nil
@@ -51,6 +52,7 @@ type Problem struct {
 	kind, contentType string
 	version           int
 	from              int  // the version that the suggested upcaster would read
+	waited            bool // a release has tagged the field oldcode:"wait"
 	upcast            bool // goType is the input of an Upcast
 	goType            reflect.Type
 	path              []string
@@ -126,6 +128,8 @@ func (p Problem) Explain() (cause, remedy string) {
 			return cause, remedy
 		}
 		return fmt.Sprintf("%s changed from %s to %s", subject, p.stored, p.current), p.remedyForRetyped("restore the stored type")
+	case Undeclared:
+		return p.explainUndeclared(subject)
 	case Zeroed:
 		return fmt.Sprintf("%s: field %q has stored values that %s reads as its zero value, as at position %d", subject, joinPath(p.path...), p.current, p.Position),
 			"let its unmarshal method keep every value that was ever stored"

@@ -39,8 +39,9 @@ type Set struct {
 // saga version, or all commands.
 type Scope struct {
 	Set
-	Name    string // the key of the scope's row in the shapes table
-	Partial bool   // set for a consumer, whose types may omit stored fields
+	Name    string   // the key of the scope's row in the shapes table
+	Partial bool     // set for a consumer, whose types may omit stored fields
+	Calls   []string // the commands whose payload is the state of a saga
 }
 
 // Entries returns the shapes that the code writes, sorted by name.

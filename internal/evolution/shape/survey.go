@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // Form says whether an encoded value is a scalar, an array or an object.
@@ -237,7 +239,9 @@ func (m *summary) walkFields(members iter.Seq[Member], n, derived *Node, path []
 			}
 		}
 		if kept && field == "" {
-			unknown = append(unknown, member)
+			if !upcast.IsAnnotation(member.Name) {
+				unknown = append(unknown, member)
+			}
 			continue
 		}
 		if derived.Fields[member.Name] == nil {

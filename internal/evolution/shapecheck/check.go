@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -155,7 +156,12 @@ func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
 	if err != nil {
 		return nil, err
 	}
-	return shape.Merge(values.problems, slices.Concat(s.Compare(r.Stored...), survey.Problems())...), nil
+	// A field that another release has declared loses nothing: this one may ignore it, or waits where it has a value.
+	added := s.Compare(r.Declared...)
+	problems := slices.DeleteFunc(shape.Merge(s.Compare(r.Stored...), survey.Problems()...), func(p shape.Problem) bool {
+		return p.Change == shape.Dropped && !p.Renamed && slices.ContainsFunc(added, p.Same)
+	})
+	return shape.Merge(values.problems, problems...), nil
 }
 
 // checkShapes compares the types of s with the recorded and stored shapes. It returns the row to save, if any, and the
@@ -227,6 +233,9 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 		return nil, nil, err
 	}
 	if !accepted {
+		if problems, err = c.addUndeclared(ctx, s, r, problems); err != nil {
+			return nil, nil, err
+		}
 		r.Accepted = append(r.Accepted, release)
 	}
 	c.describe(s, r, release)
@@ -254,6 +263,21 @@ func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspecte
 		problems = append(problems, p)
 	}
 	return problems, nil
+}
+
+// addUndeclared adds a problem for each new field that does not say what old code does without it. It skips a type that
+// has other problems, whose field may have been renamed, and a development database, where no old code runs.
+func (c Checker) addUndeclared(ctx context.Context, s Scope, r *record, problems []shape.Problem) ([]shape.Problem, error) {
+	undeclared := slices.DeleteFunc(s.Undeclared(r.Declared...), func(p shape.Problem) bool {
+		return slices.ContainsFunc(problems, func(other shape.Problem) bool { return other.Name == p.Name })
+	})
+	if len(undeclared) == 0 || c.Development {
+		return problems, nil
+	}
+	if marked, err := development.IsMarked(ctx, c.DB); err != nil || marked {
+		return problems, err
+	}
+	return append(problems, undeclared...), nil
 }
 
 // checkAccepted checks a release that has passed the check before. If it cannot read some fields, types or versions, a

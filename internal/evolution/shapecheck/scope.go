@@ -61,12 +61,16 @@ func Results(saga string, version int, types upcast.Types) Scope {
 }
 
 // Commands returns the scope of the stored commands that may still run. All applications share one row for this scope.
-func Commands(chains map[string]*upcast.Chain) Scope {
-	types := upcast.Types{}
+// others has the scopes of the program's sagas.
+func Commands(chains map[string]*upcast.Chain, others []Scope) Scope {
+	s := shape.Scope{Set: shape.Set{Kind: shape.Command, Types: upcast.Types{}}, Name: commandScope}
 	for name, chain := range chains {
-		types[name] = &upcast.Type{Name: name, Chain: chain}
+		s.Types[name] = &upcast.Type{Name: name, Chain: chain}
+		if isState(others, chain) {
+			s.Calls = append(s.Calls, name)
+		}
 	}
-	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Command, Types: types}, Name: commandScope}}
+	return Scope{Scope: s}
 }
 
 func (s Scope) typeNames() []string { return slices.Sorted(maps.Keys(s.Types)) }

@@ -123,7 +123,7 @@ func (c Checker) recordTags(ctx context.Context, scopes []Scope, changed []*Row)
 				} else {
 					tagged[row] = f
 					switch {
-					case s.Kind == shape.Command && isState(scopes, t.Chain):
+					case slices.Contains(s.Calls, name):
 						callRows = append(callRows, row)
 					case foundEvents(changed, name):
 					case s.Kind == shape.State:

@@ -46,7 +46,7 @@ func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data 
 			return
 		}
 		unknown := maps.Clone(members)
-		maps.DeleteFunc(unknown, func(name string, _ []byte) bool { return fields[name].Index != nil })
+		maps.DeleteFunc(unknown, func(name string, _ []byte) bool { return fields[name].Index != nil || upcast.IsAnnotation(name) })
 		for _, name := range slices.Sorted(maps.Keys(fields)) {
 			f, evidence := fields[name], Evidence(0)
 			switch fieldType := owner.FieldByIndex(f.Index).Type; {

@@ -49,6 +49,8 @@ type Dropped struct {
 	Path string
 	// Zero is set if every dropped value was nil, false, zero or empty.
 	Zero bool
+	// Needed is set if the payload says that old code must not ignore the field.
+	Needed bool
 	// Hidden is the number of bytes at the end of Path that may be user data. When a stored map is read as a struct,
 	// its keys appear in place of field names.
 	Hidden int

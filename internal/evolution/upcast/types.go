@@ -1,12 +1,14 @@
 package upcast
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 )
 
 // Type is an event type of a catalog. A current type is still written. A split type is only read, and each of its
@@ -23,6 +25,7 @@ type Type struct {
 	Parts []*Type
 
 	targets map[reflect.Type]splitTarget
+	owned   *atomic.Bool // see [Type.Owned]
 }
 
 // splitTarget describes one Go type that Split may return: the event type that it belongs to, and the version from
@@ -95,8 +98,8 @@ func (t *Type) Expand(value any, emit func(name, key string, payload any)) error
 // result of prepare instead of its input. t must not be retired, and stored must have passed [Chain.CheckVersion].
 func (t *Type) ReadParts(codec Codec, stored int, data []byte, prepare func(any) any, emit func(name, key string, payload any)) error {
 	v := t.Chain.at(stored)
-	value, _, err := v.read.Read(codec, data, v.renames, false)
-	if err == nil {
+	value, dropped, err := v.read.Read(codec, data, v.renames, t.Owned())
+	if err = cmp.Or(err, CheckNeeded(dropped)); err == nil {
 		value, err = v.convert(value, prepare)
 	}
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 const (
@@ -81,7 +82,11 @@ func compare(recorded []record, scopes []shape.Scope) (retained []record, proble
 		}
 	}
 	for _, s := range scopes {
-		for _, p := range s.Compare(entries[s.Name]...) {
+		found := s.Compare(entries[s.Name]...)
+		if len(found) == 0 { // otherwise the new field may be a renamed one
+			found = s.Undeclared(entries[s.Name]...)
+		}
+		for _, p := range found {
 			switch {
 			case !s.Partial:
 				problems = append(problems, p.Error())
@@ -193,6 +198,9 @@ func lines(records ...record) map[string]bool {
 				firstPath[n] = path
 				for _, name := range slices.Sorted(maps.Keys(n.Fields)) {
 					visit(n.Fields[name].Node, path+"."+name)
+					if n.Fields[name].OldCode == upcast.Wait {
+						all[fmt.Sprintf("%s: old code waits for %s.%s (version %d, %s)", r.Scope, path, name, r.Version, r.ContentType)] = true
+					}
 				}
 			}
 			if n.Key != nil {
