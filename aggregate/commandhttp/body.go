@@ -93,7 +93,7 @@ func DecodeJSON[C any](body []byte) (C, error) {
 		return out, &Problem{Kind: kindSyntax, Detail: "the body is null", Remedy: "send a JSON object with the fields of the command"}
 	}
 	if err := json.Unmarshal(body, &out, bodyOptions); err != nil {
-		return out, cmp.Or(checkEscapes(body), decodeProblem(err))
+		return out, cmp.Or(checkEscapes(body), decodeProblem(body, err))
 	}
 	return out, nil
 }
@@ -133,15 +133,18 @@ func describeJSONType(t reflect.Type) string {
 	return "another type"
 }
 
-func decodeProblem(err error) error {
+func decodeProblem(body []byte, err error) error {
 	if p, ok := errors.AsType[*Problem](err); ok { // from an unmarshal method
 		return p
 	}
-	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok && syntax.Err != nil {
 		if errors.Is(err, jsontext.ErrDuplicateName) {
 			return &Problem{Kind: kindSyntax, Field: fieldAt(syntax.JSONPointer), Detail: "the member appears more than once", Remedy: "send it once"}
 		}
-		return &Problem{Kind: kindSyntax, Detail: "the body is not valid JSON: " + Shorten(syntax.Err.Error()), Remedy: "send one JSON value"}
+		if jsontext.NewDecoder(bytes.NewReader(body)).SkipValue() == nil {
+			return &Problem{Kind: kindSyntax, Detail: "there is extra data after the JSON value", Remedy: "send one value"}
+		}
+		return &Problem{Kind: kindSyntax, Detail: "the body is not valid JSON: " + Shorten(syntax.Err.Error()), Remedy: "send JSON"}
 	}
 	wrong, ok := errors.AsType[*json.SemanticError](err)
 	if !ok {
