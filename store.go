@@ -64,7 +64,6 @@ func (a *App) setUpStore(*wiring.Program) error {
 		Build:         report.BuildID,
 		Refusals:      func() *refusals.Set { return a.bus.Refusals() },
 		ReplayChecker: func() *replaycheck.Checker { return a.checks.ReplayChecker() },
-		ReportStale:   func(ctx context.Context, category string) { a.checks.ReportStale(ctx, a.pool, &a.latency, category) },
 	})
 	if a.cfg.ObserveStore == nil {
 		return nil

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -21,14 +19,12 @@ import (
 	"github.com/daybook-go/daybook/internal/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/losses"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
-	"github.com/daybook-go/daybook/snapshot"
 )
 
 // scenarios test the rows of the table. Each must raise the rows that it names, and also pass them.
@@ -43,7 +39,6 @@ var scenarios = map[string]struct {
 	"database":      {testDatabase, []string{"history", "restore detection", "excess privileges", "privileges", "tenancy to rehearse"}},
 	"grants":        {testGrants, []string{"open tables", "open queues", "grants of the role", "lost grants"}},
 	"tags":          {testTags, []string{"new tags", "declared tags", "duplicate keys"}},
-	"snapshots":     {testSnapshots, []string{"snapshots", "stale snapshots"}},
 	"brokers":       {testBrokers, []string{"broker settings"}},
 	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "security of tenants", "tables of tenants", "backup roles"}},
 	"erasures":      {testErasures, []string{"erasures"}},
@@ -253,34 +248,6 @@ func testTags(f *fixture) {
 	f.passes(c, "declared tags")
 	f.raises(f.release(orders), "declared tags", "tag-undeclared")
 	f.raises(c, "duplicate keys", "unique-key-duplicated:ref")
-}
-
-func testSnapshots(f *fixture) {
-	f.Pool = pgtest.New(f)
-	f.open()
-	build := func(evolve func(int64, placed) int64) (*Checker, *aggregate.Repository[int64, placed]) {
-		policy := snapshot.Every(1)
-		policy.Logger = f.log.Logger()
-		repository := aggregate.NewRepository(f.Store, aggregate.Define("order", evolve, events), aggregate.WithSnapshots(f.Store.Snapshots(), policy))
-		return f.release(orders, func(r *Release) { r.Program.Aggregates[0].Snapshots = repository.Snapshots() }), repository
-	}
-	same, repository := build(addCents)
-	f.handle(repository, "1")
-	livetest.Check(f, repository.Snapshots().Drain(f.Context()))
-	f.passes(same, "snapshots", "stale snapshots")
-
-	changed, _ := build(func(cents int64, e placed) int64 { return cents - e.Cents })
-	f.run(changed, "snapshots") // it stores its finding, and returns none
-	f.wantStored("stale-snapshots:order")
-	f.raised = append(f.raised, "snapshots")
-	f.raises(f.release(orders), "stale snapshots", "stale-snapshots:order") // in another process of this build
-
-	// A load reports its discovery without an audit.
-	f.release(orders, withAggregate("quote", events)).ReportStale(f.Context(), f.Pool, new(pgsql.Latency), "quote")
-	f.wantStored("stale-snapshots:order stale-snapshots:quote")
-	if !strings.Contains(f.log.String(), "code=stale-snapshots subject=quote") {
-		f.Errorf("the finding is not logged: %s", &f.log)
-	}
 }
 
 func testTenants(f *fixture) {

@@ -5,7 +5,6 @@
 package preflight
 
 import (
-	"context"
 	"log/slog"
 	"sync/atomic"
 
@@ -99,24 +98,22 @@ type input struct {
 	workers    *service.Pool         // onAudit: the pool of which Target.Pool is a part
 
 	// Audits remember their earlier results in these.
-	log         *findingLog
-	unchecked   *atomic.Pointer[[]check]
-	viewAudits  *viewcheck.Audits
-	present     *presentReads
-	replays     *replaycheck.Checker
-	reportStale func(ctx context.Context, pool *pgxpool.Pool, category string) error
+	log        *findingLog
+	unchecked  *atomic.Pointer[[]check]
+	viewAudits *viewcheck.Audits
+	present    *presentReads
+	replays    *replaycheck.Checker
 }
 
 func (c *Checker) input(target Target) input {
 	return input{
-		Release:     c.release,
-		Target:      target,
-		log:         &c.log,
-		unchecked:   &c.unchecked,
-		viewAudits:  &c.viewAudits,
-		present:     &c.present,
-		replays:     c.ReplayChecker(),
-		reportStale: c.reportStale,
+		Release:    c.release,
+		Target:     target,
+		log:        &c.log,
+		unchecked:  &c.unchecked,
+		viewAudits: &c.viewAudits,
+		present:    &c.present,
+		replays:    c.ReplayChecker(),
 	}
 }
 

@@ -92,12 +92,11 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	_, err = c.Rehearse(ctx, f.Pool, false)
 	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "merged keys", "new tags", "tenancy to rehearse", "source of keys",
 		"list start", "list queue")
-	want(c.reportStale(ctx, f.Pool, "order"), "list snapshots")
 	_, err = c.Findings(ctx, f.Target)
-	want(err, "list start", "list queue", "list audit", "list snapshots", "list reads", "list broker", "list unlisted")
+	want(err, "list start", "list queue", "list audit", "list reads", "list broker", "list unlisted")
 	c.release.RunsMessaging = false
 	_, err = c.Findings(ctx, f.Target)
-	want(err, "list start", "list audit", "list snapshots", "list reads", "list unlisted")
+	want(err, "list start", "list audit", "list reads", "list unlisted")
 
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
@@ -105,7 +104,7 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 		ran = append(ran, name)
 		stop()
 	})
-	want(c.Watch(watching, f.Target, &service.Pool{Background: f.Pool}), "list audit", "list snapshots", "list reads")
+	want(c.Watch(watching, f.Target, &service.Pool{Background: f.Pool}), "list audit", "list reads")
 }
 
 func startUpRow(err error, found ...Finding) check {

@@ -90,8 +90,6 @@ type App struct {
 	Refusals func() *refusals.Set
 	// ReplayChecker returns nil, except under a test kit and on a development database.
 	ReplayChecker func() *replaycheck.Checker
-	// ReportStale is called when a load has discarded stale snapshots.
-	ReportStale func(ctx context.Context, category string)
 }
 
 // IsOwn reports whether the store is one of Daybook's, or observes one.

@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/diagnostic"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -205,28 +204,3 @@ func NewestSagaVersion(ctx context.Context, db pgsql.DB, schema, saga string) (n
 	}
 	return newest, nil
 }
-
-// SnapshotIDs returns the IDs of up to 100 randomly chosen aggregates of a category that have snapshots.
-func SnapshotIDs(ctx context.Context, db pgsql.DB, schema, category string) ([]string, error) {
-	var ids []string
-	var sources diagnostic.Sources
-	err := sources.Try(ctx, db, func() (err error) {
-		rows, _ := db.Query(ctx, pgsql.Expand(sources.Adapt(snapshotIDsSQL), schema), category) // CollectRows returns the error
-		ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("sample the snapshots of %q: %w", category, err)
-	}
-	return ids, nil
-}
-
-// snapshotIDsSQL samples about 8 MB of the snapshots table at random. That sample can miss a category with few
-// snapshots, so the statement also reads the category's first 100 rows through the index.
-const snapshotIDsSQL = `
-SELECT substr(stream_id, length($1::text) + 2) FROM (
-  SELECT stream_id FROM {schema}.stream_snapshots TABLESAMPLE SYSTEM (least(100, 8e8 / (pg_relation_size('{schema}.stream_snapshots') + 1)))
-   WHERE starts_with(stream_id, $1::text || '-')
-  UNION
-  (SELECT stream_id FROM {schema}.stream_snapshots WHERE stream_id >= $1::text || '-' AND stream_id < $1::text || '.' ORDER BY stream_id LIMIT 100)
-) s ORDER BY random() LIMIT 100`

@@ -59,8 +59,7 @@ var sources = []source{
 
 	{"pg_stat_get_bgwriter_stat_reset_time", `pg_stat_get_bgwriter_stat_reset_time()`, "", noStamp},
 	{"pg_relation_filenode", `pg_relation_filenode('pg_class')`, "", noStamp},
-	{"pg_relation_size", `pg_relation_size('pg_class')`, `1::bigint`,
-		"the audit of snapshots reads their whole table, and new stores and indexes cannot be installed"},
+	{"pg_relation_size", `pg_relation_size('pg_class')`, "", "new stores and indexes cannot be installed"},
 	{"pg_stat_get_live_tuples", `pg_stat_get_live_tuples(0)`, `0::bigint`, "the length of a long command queue is that of the last vacuum"},
 	{"pg_stat_get_last_analyze_time", `pg_stat_get_last_analyze_time(0)`, `NULL::timestamptz`, "an ANALYZE by hand does not end a finding about statistics"},
 	{"pg_stat_get_xact_tuples_inserted", `pg_stat_get_xact_tuples_inserted(0)`, `0::bigint`, noCounters},
