@@ -2,6 +2,8 @@ package bus
 
 import (
 	"bytes"
+	"slices"
+	"sync"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
@@ -30,19 +32,22 @@ func (r *route) encodings(c *Command) (e eventstore.Encodings, err error) {
 	if err != nil { // a stored command can decode to a value that cannot be encoded, such as one with an erased subject
 		return eventstore.Encodings{Data: e.Data}, nil
 	}
-	e.Earlier = func(yield func([]byte) bool) {
-		if !yield(e.Data) {
-			return
-		}
+	earlier := sync.OnceValue(func() (all [][]byte) { // a reused key is looked up in several forms
 		for _, use := range []upcast.Use{upcast.Plain, upcast.AsCommand} { // it may have been sent, and now be queued, or the reverse
-			if data, err := personal.Marshal(upcast.For(r.codec, use), payload); err == nil && !bytes.Equal(data, e.Data) && !yield(data) {
-				return
+			if data, err := personal.Marshal(upcast.For(r.codec, use), payload); err == nil && !bytes.Equal(data, e.Data) {
+				all = append(all, data)
 			}
 		}
 		for data := range pruner.Earlier(payload, plain) {
-			if marked, err := personal.Mark(r.codec, payload, data); err == nil && !yield(marked) {
-				return
+			if marked, err := personal.Mark(r.codec, payload, data); err == nil {
+				all = append(all, marked)
 			}
+		}
+		return all
+	})
+	e.Earlier = func(yield func([]byte) bool) {
+		if yield(e.Data) {
+			slices.Values(earlier())(yield)
 		}
 	}
 	return e, nil

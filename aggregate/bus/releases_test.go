@@ -178,5 +178,7 @@ func TestRetriedFunctionInAReleaseWithOtherFields(t *testing.T) {
 		newer := release(store, func(newOrder) uuid.UUID { return id(1) }, opts...)
 		wantRepeated(t, false)(older.Send(attemptContext(t.Context()), firstOrder()))
 		wantRepeated(t, true)(newer.Send(attemptContext(t.Context()), sameOrder()))
+		wantRepeated(t, false)(newer.Send(attemptContext(t.Context()), sameOrder(), bus.To("new first")))
+		wantRepeated(t, true)(older.Send(attemptContext(t.Context()), firstOrder(), bus.To("new first")))
 	}
 }

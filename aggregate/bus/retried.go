@@ -101,28 +101,33 @@ func (b *Bus) sendInAttempt(ctx context.Context, attempt *keydetail.Attempt, com
 }
 
 // takePlace stores that an attempt sends a command with its own handler, before that handler can have an effect. A
-// later attempt is compared with this record. takePlace returns the command as the first attempt has encoded it, or nil.
+// later attempt is compared with this record. The command's key is derived from its bytes, which differ between releases,
+// so the record keeps those of the first attempt, without personal values. takePlace returns them, or nil.
 func (b *Bus) takePlace(ctx context.Context, attempt *keydetail.Attempt, w keydetail.Write, tenant string, c Command, r *route) (firstData []byte, _ error) {
 	payload, err := r.encodings(&c)
 	if err != nil { // a local command need not be encodable
 		return nil, nil
 	}
-	payload.Stable = nil // so that the store finds the first form
+	record := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: personal.Redacted(payload.Data)}
+	if record.Validate() != nil { // it is too large, so only the same bytes may match
+		record.Result, payload = nil, eventstore.Encodings{Data: payload.Data}
+	}
 	claim := eventstore.Claim{
-		Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Payload: notingMatch(payload, &firstData),
+		Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Payload: payload,
 		Request: append([]byte("send\x00"), keydetail.Request(c.Type, payload.Data)...),
 	}
 	w.IsUsed = keydetail.UsedIn(ctx, b.outcomes, claim.Scope)
 	w.Try = func(key string) keydetail.Verdict {
 		var place eventstore.Outcome
 		claim.Key = key
-		place, err = b.outcomes.AppendOnce(ctx, claim, eventstore.Outcome{Kind: eventstore.OutcomeDone})
+		place, err = b.outcomes.AppendOnce(ctx, claim, record)
 		switch {
 		case errors.Is(err, eventstore.ErrReusedKey):
 			return keydetail.Varied
 		case err != nil:
 			return keydetail.Unused
 		case place.Repeated:
+			firstData = place.Result
 			return keydetail.Repeated
 		}
 		return keydetail.Stored
@@ -134,9 +139,9 @@ func (b *Bus) takePlace(ctx context.Context, attempt *keydetail.Attempt, w keyde
 }
 
 // redactedPayload returns c's encoded payload without its personal values, or "" if it cannot be encoded. firstData
-// takes its place unless it is nil.
+// takes its place unless it is empty.
 func (r *route) redactedPayload(c Command, firstData []byte) string {
-	if firstData != nil {
+	if len(firstData) > 0 {
 		c.Data = firstData
 	}
 	if r.encodePayload(&c) != nil {
