@@ -31,6 +31,9 @@ var children = map[string]func(context.Context, livetest.Worker) error{
 
 	// Law 5.
 	"erasure": erasureChild,
+
+	// Law 6.
+	"retries": retryChild,
 }
 
 func TestMain(m *testing.M) {
