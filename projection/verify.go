@@ -55,7 +55,7 @@ func (c *compiled) checker(pool *service.Pool, src Source, b versions.Build) vie
 		expected = c.asAggregate()
 	}
 	return viewcheck.Worker{
-		Pool: pool, Source: src, Build: b, Types: c.names, Keys: c.keyKinds(), Table: t, Memory: verifyMemory,
+		Pool: pool, Source: src, Build: b, Types: c.names, Keys: c.keyKinds(), Table: t, Merges: c.merges, Memory: verifyMemory,
 		NewRows: func() viewcheck.Rows { return &replayedRows{c: expected, seed: seed, rows: map[rowKey]any{}} },
 		NewPart: func(from, to uint64, memory int) viewcheck.Part { return c.newPart(seed, from, to, memory) },
 	}

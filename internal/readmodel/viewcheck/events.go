@@ -125,6 +125,11 @@ func (w Worker) eachPage(ctx context.Context, db pgsql.DB, streams *eventlog.Sel
 				return fmt.Errorf("the worker has no fold for %q at position %s: deploy the code that has it, or raise Version", e.Type, e.Position)
 			}
 		}
+		if w.Source != nil { // Migrate checks the categories for a rehearsal
+			if err := w.Merges.Learn(ctx, w.Pool.Work, w.Build.Store, page.Events); err != nil {
+				return err
+			}
+		}
 		if err := f(page); err != nil {
 			return err
 		}

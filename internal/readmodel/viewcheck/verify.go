@@ -30,6 +30,8 @@ type Worker struct {
 	Types []string
 	Keys  Keys
 	Table Table
+	// Merges is the guard that the folds of the rows ask.
+	Merges *MergeGuard
 	// NewRows returns an empty set of rows. All sets use the same hash function.
 	NewRows func() Rows
 	// NewPart returns a Part without keys for the hashes that are at least from and less than to.
