@@ -40,6 +40,9 @@ type Book struct {
 	books    *aggregate.Repository[int, Closed]
 }
 
+// Store returns the store of the ledger's repositories.
+func (b *Book) Store() aggregate.Store { return b.store }
+
 // Of returns a Book on repositories that belong to store, such as those of an App.
 func Of(
 	store aggregate.Store,

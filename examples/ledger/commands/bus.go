@@ -19,12 +19,6 @@ func Register(app *daybook.App, ledger *book.Book) {
 	bus.Handle(app.Bus(), ChangeTermsType, h.changeTerms)
 }
 
-// Store is the part of the event store that the bus uses directly. *postgres.Store implements it.
-type Store interface {
-	aggregate.Store
-	eventstore.OnceAppender
-}
-
 // Config configures [NewBus]. The zero value is valid.
 type Config struct {
 	// Logger receives one line per command, without its payload. The default is no logging.
@@ -38,7 +32,7 @@ type Config struct {
 // idempotency key. store must be the ledger's store.
 //
 // The bus does no authorization and no admission control. For the latter, see package admission.
-func NewBus(store Store, ledger *book.Book, cfg Config) *bus.Bus {
+func NewBus(store eventstore.OnceAppender, ledger *book.Book, cfg Config) *bus.Bus {
 	log := cfg.Logger
 	var middleware []bus.Middleware
 	if log == nil {
@@ -53,8 +47,8 @@ func NewBus(store Store, ledger *book.Book, cfg Config) *bus.Bus {
 	b := bus.New(bus.Config{Logger: log}, append(middleware,
 		bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(store, once...))...)
 	h := handlers{ledger}
-	bus.HandleTransaction(b, PostEntryType, store, h.post, book.Refusals()...)
-	bus.HandleTransaction(b, ReverseEntryType, store, h.reverse, book.Refusals()...)
+	bus.HandleTransaction(b, PostEntryType, ledger.Store(), h.post, book.Refusals()...)
+	bus.HandleTransaction(b, ReverseEntryType, ledger.Store(), h.reverse, book.Refusals()...)
 	bus.Handle(b, OpenAccountType, h.open)
 	bus.Handle(b, ChangeTermsType, h.changeTerms)
 	return b
