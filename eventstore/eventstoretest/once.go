@@ -239,7 +239,7 @@ func testOnce(t *testing.T, open Open) {
 			lockErr := store.WithStreamsLocked(context.Background(), &c, nil, func(context.Context, eventstore.LockedStreams) error { return nil })
 			for i, err := range []error{err, firstErr, holdErr, lockErr} {
 				if !errors.Is(err, eventstore.ErrInvalid) {
-					t.Errorf("claim %q, call %d: got %v, want ErrInvalid", c, i, err)
+					t.Errorf("key %q in scope %q, call %d: got %v, want ErrInvalid", c.Key, c.Scope, i, err)
 				}
 			}
 		}

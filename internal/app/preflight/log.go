@@ -24,11 +24,6 @@ func (l *findingLog) once(found []Finding) {
 	}
 }
 
-func (l *findingLog) has(f Finding) bool {
-	_, logged := l.logged.Load(f.ID())
-	return logged
-}
-
 // LogRemains logs the findings of the removal of a tenant that has moved, and returns them with their acceptance.
 func (c *Checker) LogRemains(status erasure.Status) []Finding {
 	found := status.Findings()
