@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/endings"
 	"github.com/daybook-go/daybook/internal/base/outage"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/command/validation"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
@@ -81,7 +82,7 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 		}
 		return operation, err
 	case attempt != nil:
-		return a.enqueueInAttempt(ctx, attempt, prepared, invalid)
+		return a.enqueueInAttempt(ctx, attempt, prepared, payload, invalid)
 	case invalid != nil:
 		return uuid.Nil, invalid
 	}
@@ -89,7 +90,7 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 }
 
 // enqueueInAttempt queues a command without a key for a function that Daybook retries, under a key from the attempt.
-func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, prepared bus.Command, invalid error) (_ uuid.UUID, err error) {
+func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, prepared bus.Command, payload any, invalid error) (_ uuid.UUID, err error) {
 	var operation uuid.UUID
 	w := keydetail.Write{
 		Series:    strings.Join([]string{prepared.Metadata.Tenant, "enqueue", prepared.Type, prepared.Target}, "\x00"),
@@ -97,7 +98,7 @@ func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, 
 	}
 	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	if a.bus.RouteInfo(prepared.Type).MakesID {
-		w.Former = w.Series + string(personal.Redacted(prepared.Data))
+		w.Former = w.Series + string(personal.Redacted(a.withoutZones(prepared, payload)))
 	}
 	var found bus.Operation
 	w.IsUsed = func(key string) (bool, error) {
@@ -130,6 +131,18 @@ func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, 
 		return uuid.Nil, fmt.Errorf("daybook: %w", err)
 	}
 	return operation, err
+}
+
+// withoutZones returns the data of a prepared command with its times in UTC, as release 0.7 has stored it.
+func (a *App) withoutZones(prepared bus.Command, payload any) []byte {
+	times := roundtrip.Times(payload)
+	for path, t := range times {
+		times[path] = t.UTC()
+	}
+	if inUTC, err := a.bus.Encode(roundtrip.WithTimes(payload, times)); err == nil {
+		return inUTC.Data
+	}
+	return prepared.Data
 }
 
 // enqueueUnlessInvalid queues a command that has a key. invalid is the error of its validation, or nil. It does not count

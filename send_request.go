@@ -49,10 +49,10 @@ func (a *App) enqueueInRequest(ctx context.Context, request *origin.Request, id 
 // enqueueUnder queues a command under one of keys. given is the key that its sender has passed.
 func (a *App) enqueueUnder(ctx context.Context, keys *origin.Keys, given, id string, command any,
 	opts []bus.SendOption) (operation uuid.UUID, err error) {
-	prepare := func(key string) (bus.Command, error) {
+	prepare := func(ctx context.Context, key string) (bus.Command, error) {
 		return a.bus.Prepare(context.WithoutCancel(ctx), a.payloadOf(command), slices.Concat([]bus.SendOption{bus.To(id)}, opts, []bus.SendOption{bus.WithKey(key)})...)
 	}
-	prepared, err := prepare("")
+	prepared, err := prepare(ctx, "")
 	if err != nil {
 		return a.Enqueue(ctx, id, command, opts...) // which counts and returns that error
 	}
@@ -73,7 +73,7 @@ func (a *App) enqueueUnder(ctx context.Context, keys *origin.Keys, given, id str
 		if !executed {
 			return a.Enqueue(ctx, id, command, append(slices.Clip(opts), bus.WithKey(key))...)
 		}
-		repeat, err := prepare(key)
+		repeat, err := prepare(ctx, key)
 		if err != nil {
 			return uuid.Nil, err
 		}
@@ -122,17 +122,15 @@ func (a *App) enqueueRepeat(ctx context.Context, c bus.Command) (uuid.UUID, erro
 func (l lazyStore) appendInRequest(ctx context.Context, request *origin.Request, writes []eventstore.Write) (result eventstore.AppendResult, err error) {
 	var done covered.Set
 	ctx = covered.With(origin.Without(ctx), &done)
-	versioned := slices.ContainsFunc(writes, func(w eventstore.Write) bool { return w.Expected != eventstore.AnyVersion })
 	unkeyed := request.Keys.HasKey() && slices.ContainsFunc(writes, func(w eventstore.Write) bool {
 		return slices.ContainsFunc(w.Events, func(e eventstore.EventData) bool { return e.ID == uuid.Nil })
 	})
-	err = request.Conditional(ctx, versioned, func(expected *eventstore.ExpectedVersion) (err error) {
+	err = request.Conditional(ctx, hasVersion(writes), func(expected *eventstore.ExpectedVersion) (err error) {
 		switch {
 		case expected != nil:
 			err = errors.New("it would ignore the request's precondition: send a command, or set Write.Expected")
 		case unkeyed && joined.Active(ctx):
-			scope := cmp.Or(request.Scope, aggregate.ScopeOf(eventstore.MetadataFrom(ctx)))
-			err = request.Keys.Guard(ctx, origin.Series{Store: l.Epoch()}, origin.Place{Store: l, Scope: scope})
+			err = l.guard(ctx, request)
 		case unkeyed:
 			err = errors.New("it would ignore the request's idempotency key, so a retry would repeat it: " +
 				"send a command, or call AppendOnce with the key commandhttp.KeyFor(ctx, name)")
@@ -145,4 +143,14 @@ func (l lazyStore) appendInRequest(ctx context.Context, request *origin.Request,
 	})
 	request.NoteWrite(ctx, &done, origin.Ending{Err: err, Token: result.Token, Repeated: result.Repeated})
 	return result, err
+}
+
+// guard makes the key of a request guard the transaction of ctx, before a write that has no key.
+func (l lazyStore) guard(ctx context.Context, request *origin.Request) error {
+	scope := cmp.Or(request.Scope, aggregate.ScopeOf(eventstore.MetadataFrom(ctx)))
+	return request.Keys.Guard(ctx, origin.Series{Store: l.Epoch()}, origin.Place{Store: l, Scope: scope})
+}
+
+func hasVersion(writes []eventstore.Write) bool {
+	return slices.ContainsFunc(writes, func(w eventstore.Write) bool { return w.Expected != eventstore.AnyVersion })
 }

@@ -5,11 +5,14 @@ package daybook
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"reflect"
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/wiring"
@@ -142,6 +145,10 @@ func (l lazyStore) Append(ctx context.Context, writes ...eventstore.Write) (even
 		return eventstore.AppendResult{}, err
 	} else if request != nil {
 		return l.appendInRequest(ctx, request, writes)
+	}
+	if c, ok := bus.CommandFrom(ctx); ok && c.Expected != nil && *c.Expected != eventstore.AnyVersion && !aggregate.VersionChecked(ctx) && !hasVersion(writes) {
+		return eventstore.AppendResult{}, fmt.Errorf("daybook: append: %w: it would ignore the version that the command %q expects: "+
+			"set Write.Expected to the Expected of bus.CommandFrom(ctx)", aggregate.ErrMisuse, c.Type)
 	}
 	if detour := l.app.abilities.Detour(writes); detour != nil {
 		return detour.Append(ctx, writes...)

@@ -171,6 +171,7 @@ func TestExpectedVersionIsCheckedOrStopsTheWrite(t *testing.T) {
 	type (
 		copyPot   struct{}
 		copyByOwn struct{}
+		note      struct{}
 	)
 	app, p := startPots(t, func(app *daybook.App, p pots) {
 		jars := pots{daybook.Aggregate(app, potType("jar"))}
@@ -184,7 +185,14 @@ func TestExpectedVersionIsCheckedOrStopsTheWrite(t *testing.T) {
 			_, err := aggregate.Transact(ctx, app.Store(), both)
 			return bus.Reply{}, err
 		})
+		daybook.Handle(app, "note", func(ctx context.Context, _ string, _ note) (bus.Reply, error) {
+			_, err := app.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("note", "a"), eventstore.AnyVersion, eventstore.EventData{Type: "noted"}))
+			return bus.Reply{}, err
+		}, bus.WithoutKey())
 	})
+	if _, err := app.Send(t.Context(), "a", note{}, bus.IfVersion(eventstore.Exactly(9))); !errors.Is(err, aggregate.ErrMisuse) {
+		t.Errorf("an append for any version: got %v, want ErrMisuse", err)
+	}
 	for i, command := range []any{copyPot{}, copyByOwn{}} {
 		current := bus.IfVersion(eventstore.Exactly(eventstore.Version(1 + i)))
 		for _, id := range []string{"", "a", "other"} {

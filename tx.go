@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
@@ -102,7 +103,15 @@ func (t Tx) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.
 // Publish writes messages to the App's outbox, as [outbox.Enqueue] does. They are published only if the transaction
 // commits. The App must have called [App.Relay] or [App.Publish], with a nil broker if it lacks the [Messaging] role.
 func (t Tx) Publish(ctx context.Context, messages ...outbox.Message) error {
-	return t.app.writeInTx(t.Context(ctx), func(ctx context.Context, tx pgx.Tx) error {
+	ctx = t.Context(ctx)
+	if request, err := origin.From(ctx); err != nil {
+		return err
+	} else if request != nil && request.Keys.HasKey() {
+		if err := (lazyStore{t.app}).guard(origin.Without(ctx), request); err != nil {
+			return fmt.Errorf("daybook: publish: %w", err)
+		}
+	}
+	return t.app.writeInTx(ctx, func(ctx context.Context, tx pgx.Tx) error {
 		if !t.app.wiring.Publishes {
 			return &eventstore.InvalidError{
 				Field: "App", Value: t.app.cfg.Schema, Reason: "has no relay, so the messages would never be sent",

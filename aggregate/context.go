@@ -22,7 +22,7 @@ type (
 // A key covers one call of Handle or Transact, which may be retried after an error. Once its outcome is stored, a
 // second call with the same context fails with [ErrMisuse]. Use one [Transact] for changes that belong together.
 func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOption) context.Context {
-	option := WithIdempotencyKey(key, opts...)
+	option := newKeyOption(key, opts)
 	option.usage = &keyUsage{inHandler: keydetail.From(ctx) != nil}
 	return context.WithValue(ctx, idempotencyContextKey{}, &option)
 }

@@ -39,7 +39,11 @@ import (
 // The store must be an [eventstore.OnceAppender], and determines how long keys are retained. Keys work in a
 // daybook.Tx, where the duplicate of a success also returns [ErrDuplicate]. They do not work with the store that
 // postgres.Store.WithTx returns.
-func WithIdempotencyKey(key string, opts ...KeyOption) IdempotencyOption {
+func WithIdempotencyKey(key string, forRequest KeyOption, opts ...KeyOption) IdempotencyOption {
+	return newKeyOption(key, append([]KeyOption{forRequest}, opts...))
+}
+
+func newKeyOption(key string, opts []KeyOption) IdempotencyOption {
 	option := IdempotencyOption{key: key}
 	for _, opt := range opts {
 		opt(&option)
@@ -350,7 +354,7 @@ const expireOperation = "expire"
 //
 // It is safe to call Expire while the command is running. Exactly one of the two outcomes is stored.
 func Expire(ctx context.Context, store eventstore.OnceAppender, key string, opts ...KeyOption) (eventstore.Outcome, error) {
-	option := WithIdempotencyKey(key, opts...)
+	option := newKeyOption(key, opts)
 	abilities := ability.Of(store)
 	tenant, err := abilities.Tenant(ctx)
 	if err != nil {

@@ -36,7 +36,7 @@ func otherProcess(store aggregate.Store) *aggregate.Repository[Account, Event] {
 }
 
 func key(name string, opts ...aggregate.KeyOption) aggregate.HandleOption {
-	return aggregate.WithIdempotencyKey(name, append([]aggregate.KeyOption{aggregate.ForRequest(nil)}, opts...)...)
+	return aggregate.WithIdempotencyKey(name, aggregate.ForRequest(nil), opts...)
 }
 
 func mustNotDecide(t *testing.T) func(Account) ([]Event, error) {

@@ -57,6 +57,8 @@ type Encodings struct {
 	Data []byte
 	// Stable is equal in all those releases. It is nil if the codec has no such form.
 	Stable []byte
+	// Whole is set if Stable also lacks the fields that a release has added, and has them. It is compared, but not stored.
+	Whole []byte
 	// Earlier yields Data, and then what it may have been before the type gained fields. A store consults it only for a
 	// key that was stored without Stable, and stops at the form that matches. It may be nil.
 	Earlier iter.Seq[[]byte]

@@ -164,7 +164,7 @@ func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (com
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
 	if !generated || keydetail.MaskOf(&c.mask) != nil {
-		compared, err := route.encodings(&c)
+		compared, err := route.encodings(ctx, &c)
 		if err != nil {
 			return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 		}

@@ -55,12 +55,12 @@ func TestKeyWithoutRequestIsRefused(t *testing.T) {
 	f := newFixture(t, bus.Config{}, noMiddleware)
 	ctx, pay := t.Context(), payIn{Cents: 1}.Decide
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
-		_, err := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey("of the handler"))
+		_, err := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey("of the handler", aggregate.TellIfRunning()))
 		return bus.Reply{}, err
 	}
 	_, option := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey("k", aggregate.InScope("s")))
 	_, inherited := f.tills.Handle(aggregate.ContextWithIdempotencyKey(ctx, "k"), "a", pay)
-	_, transact := aggregate.Transact(ctx, f.store, func(w *aggregate.Work) error { return f.tills.In(w, "a").Decide(pay) }, aggregate.WithIdempotencyKey("k"))
+	_, transact := aggregate.Transact(ctx, f.store, func(w *aggregate.Work) error { return f.tills.In(w, "a").Decide(pay) }, aggregate.WithIdempotencyKey("k", aggregate.InScope("s")))
 	_, inHandler := f.Send(ctx, anything{})
 	for i, err := range []error{option, inherited, transact, inHandler} {
 		if !errors.Is(err, aggregate.ErrMisuse) || !strings.Contains(err.Error(), "aggregate.ForRequest") {

@@ -104,7 +104,7 @@ func (b *Bus) sendInAttempt(ctx context.Context, attempt *keydetail.Attempt, com
 // later attempt is compared with this record. The command's key is derived from its bytes, which differ between releases,
 // so the record keeps those of the first attempt, without personal values. takePlace returns them, or nil.
 func (b *Bus) takePlace(ctx context.Context, attempt *keydetail.Attempt, w keydetail.Write, tenant string, c Command, r *route) (firstData []byte, _ error) {
-	payload, err := r.encodings(&c)
+	payload, err := r.encodings(ctx, &c)
 	if err != nil { // a local command need not be encodable
 		return nil, nil
 	}

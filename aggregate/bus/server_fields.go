@@ -127,29 +127,30 @@ func (r *route) exposesIDs() bool {
 }
 
 // idSource returns the encoding of c from which its IDs are derived. If they are exposed, it must be the same in every
-// release, so it is the stable one. A queued command keeps its bytes, and its key is stored without a stable form, as
-// are the keys of release 0.7. For such a key, the source is the form that was stored. ctx is the handler's context.
+// release, so it is the stable one without the new fields. A queued command keeps its bytes, and its key is stored without
+// a stable form, as are the keys of release 0.7. For such a key, the source is the form that was stored. ctx is the
+// handler's context.
 func (c *Command) idSource(ctx context.Context) ([]byte, error) {
 	s := c.state
-	if s.route.ofWork && c.Key != s.generatedKey { // a duplicate may compute its result again
-		if all, _ := s.route.encodings(c); all.Stable != nil {
-			return all.Stable, nil
-		}
-	}
-	if !s.route.exposesIDs() {
-		data, _ := s.route.comparedData(c) // a local command need not be encodable
+	data, _ := s.route.comparedData(c) // a local command need not be encodable
+	if c.Key == s.generatedKey || !s.route.ofWork && !s.route.exposesIDs() {
 		return data, nil
 	}
-	own, _ := c.compared()
-	source := own.Stable
-	if source == nil {
-		source = own.Data
+	all, _ := s.route.encodings(s.base, c)
+	stored := s.route.commonForm(c)
+	if stored == nil {
+		stored = all.Stable
 	}
-	if !s.keyed || c.Key == s.generatedKey || s.stage != nil {
+	source := stored
+	switch {
+	case s.route.ofWork && stored != nil: // a duplicate may compute its result again
+		return stored, nil
+	case stored == nil || s.queued || s.stage != nil:
+		source = data
+	}
+	if !s.route.exposesIDs() || !s.keyed || s.stage != nil {
 		return source, nil
 	}
-	all, _ := s.route.encodings(c)
-	stored := all.Stable
 	//lint:ignore SA1019 ForCommand is deprecated only for applications.
 	switch _, err := c.firstOutcome(ctx, aggregate.ForCommand(c.Type, notingMatch(all, &stored))); {
 	case errors.Is(err, errNoOutcome), err == nil && stored == nil:

@@ -133,6 +133,8 @@ func describeJSONType(t reflect.Type) string {
 	return "another type"
 }
 
+const unknownMember = "there is no such member"
+
 func decodeProblem(body []byte, err error) error {
 	if p, ok := errors.AsType[*Problem](err); ok { // from an unmarshal method
 		return p
@@ -154,7 +156,7 @@ func decodeProblem(body []byte, err error) error {
 	switch {
 	case errors.Is(err, json.ErrUnknownName):
 		p.Field = Shorten(wrong.JSONPointer.LastToken())
-		p.Detail, p.Remedy = "there is no such member", "remove it, or check its spelling"
+		p.Detail, p.Remedy = unknownMember, "remove it, or check its spelling"
 	case wrong.JSONKind == '0' && len(wrong.JSONValue) > 0:
 		p.Detail = "the number " + Shorten(string(wrong.JSONValue)) + " does not fit"
 	case wrong.Err == nil, wrong.JSONKind != '"' && describeJSONType(wrong.GoType) == "a string":

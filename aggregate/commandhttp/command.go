@@ -170,7 +170,7 @@ func (e Endpoint[C]) execute(req *request, w http.ResponseWriter) error {
 	}
 	c, filled, err := e.readCommand(req, w)
 	if err != nil {
-		return err
+		return req.unlessNewer(headers.key, err)
 	}
 	opts := []bus.SendOption{bus.InScope(req.caller.scope()), bus.WithClass(req.class)}
 	if e.To != nil {

@@ -3,6 +3,7 @@ package commandhttp
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/validation"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
 )
 
 // enqueueUnlessInvalid queues a command. invalid is the error of its validation, or nil. It does not count if the same
@@ -39,4 +41,32 @@ func (a *API) enqueueUnlessInvalid(ctx context.Context, c bus.Command, invalid e
 		return uuid.Nil, err
 	}
 	return queue.Enqueue(ctx, c)
+}
+
+// unlessNewer returns the error of a body that could not be read. If the body has an unknown member and its key is in
+// use, a newer release may have executed it. The client must then try again, and not take its request for rejected.
+func (req *request) unlessNewer(key string, unread error) error {
+	p, _ := errors.AsType[*Problem](unread)
+	if key == "" || p == nil || p.Detail != unknownMember {
+		return unread
+	}
+	ctx, cancel := req.workContext(nil)
+	defer cancel()
+	cfg, scope := req.api.cfg, req.caller.scope()
+	used, err := origin.Place{Store: cfg.Bus.Outcomes(), Scope: scope}.Holds(ctx, key)
+	if !used && err == nil && cfg.Operations != nil {
+		_, err = cfg.Operations.Operation(ctx, scope, keydetail.OperationID(scope, key))
+		used = err == nil
+	}
+	switch {
+	case used:
+		return &Problem{
+			Kind: kindUnavailable, Title: "The server is being upgraded", Field: p.Field, RetryAfter: time.Second,
+			Detail: "the key has been used, perhaps by a newer release, but this release does not know the member",
+			Remedy: "repeat the request; if it is a new one, correct the member and use a new key",
+		}
+	case err != nil && !errors.Is(err, bus.ErrNoOperation):
+		return err
+	}
+	return unread
 }

@@ -127,11 +127,7 @@ func TestEachEntryIsPostedOnceThroughAKillAndARelease(t *testing.T) {
 	defer requests.Wait()
 	lastBeforeRelease := len(entries) * 3 / 4
 	post := func(n, attempt int) {
-		entry := entries[n]
-		if n <= lastBeforeRelease { // clients use the new field once every replica knows it
-			entry.Memo = ""
-		}
-		body, err := json.Marshal(entry)
+		body, err := json.Marshal(entries[n]) // the first release reads it without the memo
 		livetest.Check(t, err)
 		clients <- struct{}{}
 		requests.Go(func() {

@@ -56,6 +56,7 @@ type plan struct {
 	byName map[string]int // stored name or alias -> index in fields
 
 	keepsZone bool // the time is stored with its zone
+	hasNew    bool // the type contains a field with the tag oldcode
 	hasWait   bool // the type contains a field that is tagged oldcode:"wait"
 	hasTime   bool // the type contains a time.Time
 	needsAddr bool // encoding needs an addressable value, for a pointer receiver or a byte array
@@ -95,6 +96,9 @@ func buildPlan(t reflect.Type, d dialect, use upcast.Use) (*plan, error) {
 	}
 	for _, p := range b.order {
 		p.keepsZone = p.shape == shapeTime && use == upcast.AsCommand
+		p.hasNew = p.reaches(func(q *plan) bool {
+			return slices.ContainsFunc(q.fields, func(f fieldPlan) bool { return f.oldCode != "" })
+		}, map[*plan]bool{})
 		p.hasWait = p.reaches(func(q *plan) bool {
 			return slices.ContainsFunc(q.fields, func(f fieldPlan) bool { return f.oldCode == upcast.Wait })
 		}, map[*plan]bool{})

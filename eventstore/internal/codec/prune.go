@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
@@ -28,6 +29,22 @@ func (c *Msgpack) Earlier(v any, data []byte) iter.Seq[[]byte] { return c.earlie
 
 // Earlier implements upcast.Pruner.
 func (c *JSON) Earlier(v any, data []byte) iter.Seq[[]byte] { return c.earlier(c, v, data) }
+
+// WithoutNewFields implements upcast.Pruner.
+func (p *planner) WithoutNewFields(v any) any {
+	if _, root, err := p.encodeSource(v); err != nil || !root.hasNew {
+		return nil
+	}
+	isNew := func(s roundtrip.Step) bool { return s.Field != nil && s.Field.Tag.Get(upcast.OldCodeTag) != "" }
+	roundtrip.Edit(reflect.ValueOf(&v).Elem(), func(value reflect.Value, path roundtrip.Path) bool {
+		if slices.ContainsFunc(path, isNew) {
+			value.SetZero()
+			return false
+		}
+		return !roundtrip.HasScalarElements(value.Type())
+	})
+	return v
+}
 
 // stable returns the form whose hash is stored with an idempotency key, so its output must not change.
 func (p *planner) stable(c fieldCodec, v any, data []byte) ([]byte, error) {

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -35,6 +36,7 @@ func newRoutedOrders(t *testing.T) (o routedOrders) {
 	o.App = apptest.New(t, pgtest.New(t), func(app *daybook.App) {
 		o.orders = apptest.RegisterOrders(app)
 		app.Project(apptest.OrderStatus)
+		app.Relay(nil)
 	})
 	livetest.Check(t, o.Migrate(t.Context()))
 	o.apiClient = newAPIClient(t, o.App)
@@ -170,7 +172,7 @@ func TestRequestRetriesItsTransactionAfterADeadlock(t *testing.T) {
 
 func TestRequestsKeyGuardsItsTransaction(t *testing.T) {
 	t.Parallel()
-	for steps, events := range map[string]int{"handle": 1, "append": 1, "handle handle": 2, "handle send": 2, "send handle": 2, "enqueue": 0} {
+	for steps, events := range map[string]int{"handle": 1, "append": 1, "handle handle": 2, "handle send": 2, "send handle": 2, "enqueue": 0, "publish": 0} {
 		t.Run(steps, func(t *testing.T) {
 			t.Parallel()
 			o := newRoutedOrders(t)
@@ -190,6 +192,8 @@ func TestRequestsKeyGuardsItsTransaction(t *testing.T) {
 							_, err = o.Store().Append(ctx, eventstore.To(eventstore.StreamID{Category: "note", ID: "1"}, eventstore.AnyVersion, eventstore.EventData{Type: "noted"}))
 						case step == "send":
 							_, err = o.Send(ctx, "2", apptest.Place{Cents: 500})
+						case step == "publish":
+							err = o.WithTx(tx).Publish(ctx, outbox.Message{Topic: "tickets", Payload: []byte("sold")})
 						default:
 							_, err = o.Enqueue(ctx, "2", apptest.Place{Cents: 500})
 						}

@@ -55,5 +55,5 @@ var (
 type accountResult = aggregate.Result[Account]
 
 func key(name string, opts ...aggregate.KeyOption) aggregate.HandleOption {
-	return aggregate.WithIdempotencyKey(name, append([]aggregate.KeyOption{aggregate.ForRequest(nil)}, opts...)...)
+	return aggregate.WithIdempotencyKey(name, aggregate.ForRequest(nil), opts...)
 }

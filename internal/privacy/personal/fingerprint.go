@@ -24,8 +24,8 @@ type Request struct {
 
 // Encodings has the fields of eventstore.Encodings.
 type Encodings struct {
-	Data, Stable []byte
-	Earlier      iter.Seq[[]byte]
+	Data, Stable, Whole []byte
+	Earlier             iter.Seq[[]byte]
 }
 
 // A pair has the size of a hash. It consists of the start of one hash, the middle of another, and a constant that
@@ -134,10 +134,12 @@ func (r Request) Matches(stored []byte) (bool, error) {
 		return false, nil
 	case bytes.HasPrefix(stored[stablePart.to:], pairEnd):
 		same, err := r.matches(r.Data, stored, dataPart)
-		if same || err != nil || r.Stable == nil {
-			return same, err
+		for _, stable := range [][]byte{r.Stable, r.Whole} {
+			if !same && err == nil && stable != nil {
+				same, err = r.matches(stable, stored, stablePart)
+			}
 		}
-		return r.matches(r.Stable, stored, stablePart)
+		return same, err
 	case r.Earlier == nil:
 		return r.matches(r.Data, stored, wholeHash)
 	}
