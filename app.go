@@ -97,7 +97,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		if i := slices.IndexFunc(cfg.Middleware, func(m bus.Middleware) bool { return m == nil }); i >= 0 {
 			return fmt.Errorf("Config.Middleware: middleware %d is nil: remove it", i+1)
 		}
-		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(a.store, cfg.Idempotency...)}
+		builtIn := []bus.Middleware{conduct.Declare(conduct.Inert, a.refuseIfQueued), bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(a.store, cfg.Idempotency...)}
 		if cfg.Tenants {
 			builtIn = slices.Insert(builtIn, 0, conduct.Declare(conduct.Passive, a.requireTenant))
 		}

@@ -76,6 +76,11 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	}
 	switch {
 	case keyed:
+		if sent, err := a.wasSent(ctx, prepared); err != nil {
+			return uuid.Nil, err
+		} else if sent {
+			return a.enqueueRepeat(ctx, prepared)
+		}
 		operation, err := a.enqueueUnlessInvalid(ctx, prepared, invalid)
 		if err == nil {
 			keydetail.NoteKey(ctx)

@@ -55,7 +55,7 @@ type Queue struct {
 	hasTenants atomic.Bool // set once the store is known to have tenants
 	tenants    tenantsql.Gate
 
-	addSQL, findSQL, existingSQL, secretSQL string
+	addSQL, findSQL, existingSQL, secretSQL, unfinishedSQL string
 }
 
 // repeatReader lets Queue embed a keydetail.RepeatReader without exporting the field.
@@ -75,6 +75,7 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 	q.writer = keyed.NewWriter(pool, q.schema, cfg.Wake, cfg.PoolHookIgnoresCaller)
 	expand := func(sql string) string { return pgsql.Expand(sql, q.schema) }
 	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = expand(keyed.AddSQL), expand(findSQL), expand(existingSQL), expand(secretSQL)
+	q.unfinishedSQL = expand(unfinishedSQL)
 	return q, nil
 }
 
@@ -234,6 +235,8 @@ func (q *Queue) admit(ctx context.Context, db pgsql.DB, tenant string) (string, 
 const (
 	// existingSQL returns an empty request if a dispatcher created the operation.
 	existingSQL = `SELECT o.scope = $2, o.request FROM {schema}.operations o WHERE o.id = $1::uuid`
+
+	unfinishedSQL = `SELECT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = $1::uuid AND o.finished_at IS NULL)`
 
 	secretSQL = `SELECT s.secret, s.tenants FROM {schema}.store s`
 )

@@ -36,7 +36,7 @@ func newRoutedOrders(t *testing.T) (o routedOrders) {
 	o.App = apptest.New(t, pgtest.New(t), func(app *daybook.App) {
 		o.orders = apptest.RegisterOrders(app)
 		app.Project(apptest.OrderStatus)
-		app.Relay(nil)
+		app.Relay(apptest.NewRecorder())
 	})
 	livetest.Check(t, o.Migrate(t.Context()))
 	o.apiClient = newAPIClient(t, o.App)
@@ -193,7 +193,7 @@ func TestRequestsKeyGuardsItsTransaction(t *testing.T) {
 						case step == "send":
 							_, err = o.Send(ctx, "2", apptest.Place{Cents: 500})
 						case step == "publish":
-							err = o.WithTx(tx).Publish(ctx, outbox.Message{Topic: "tickets", Payload: []byte("sold")})
+							err = o.WithTx(tx).Publish(ctx, outbox.Message{Topic: "tickets", Key: "1", Type: "sold", Data: []byte("1")})
 						default:
 							_, err = o.Enqueue(ctx, "2", apptest.Place{Cents: 500})
 						}

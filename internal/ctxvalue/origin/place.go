@@ -32,6 +32,15 @@ func (p Place) Holds(ctx context.Context, key string) (bool, error) {
 	return found, err
 }
 
+// Lock makes the writers of key wait for the end of the transaction of ctx.
+func (p Place) Lock(ctx context.Context, store eventstore.StreamLocker, key string) error {
+	ctx, claim, err := p.claim(ctx, key, nil)
+	if err != nil {
+		return err
+	}
+	return store.WithStreamsLocked(ctx, &claim, nil, func(context.Context, eventstore.LockedStreams) error { return nil })
+}
+
 // find reports whether key has the outcome of request. It fails with [eventstore.ErrReusedKey] for that of another.
 func (p Place) find(ctx context.Context, key string, request []byte) (found bool, _ error) {
 	if p.Store == nil {
