@@ -20,7 +20,8 @@ var errWriteWhileDeciding = fmt.Errorf("daybook: %w: %s", aggregate.ErrMisuse, s
 // for a command without one.
 //
 // decide has the contract of the function of [aggregate.Transact]: it may run more than once, and has no effect outside w.
-// A command or an append with its context fails with [aggregate.ErrMisuse]. Its error is a refusal, and nothing is stored.
+// A command, an append or a Load of the present with its context fails with [aggregate.ErrMisuse]. Its error is a refusal,
+// unless it comes from a database or the network. In both cases nothing is stored.
 //
 // [App.Call] returns the result, and a duplicate gets the first one. R must be a type that [eventstore.Msgpack] can store.
 // Its personal values, and a result above 1 MiB, are not stored with the key. For a duplicate, decide computes them again

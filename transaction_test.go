@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -151,7 +152,8 @@ func TestTransactionWritesNothingOutsideItsWork(t *testing.T) {
 			_, queued := app.Enqueue(ctx, "a", fillPot{1}, bus.WithKey("inner"))
 			_, handled := p.Handle(ctx, "a", func(int64) ([]any, error) { return []any{potMoved{1}}, nil })
 			_, appended := app.Store().Append(ctx)
-			for _, err := range []error{sent, queued, handled, appended} {
+			_, loaded := p.Load(ctx, "a")
+			for _, err := range []error{sent, queued, handled, appended, loaded} {
 				if !errors.Is(err, aggregate.ErrMisuse) {
 					t.Errorf("got %v, want ErrMisuse", err)
 				}
@@ -287,6 +289,49 @@ func TestPersonalResultOfATransactionIsNotStored(t *testing.T) {
 	if livetest.QueryValue[bool](t, app.Pool, "SELECT bool_or(position('Lovelace'::bytea IN result) > 0) FROM daybook.outcomes") {
 		t.Error("an outcome has the name in clear text")
 	}
+}
+
+func TestLargeResultOfADuplicateHasTheFirstTime(t *testing.T) {
+	t.Parallel()
+	type (
+		stamp struct {
+			At time.Time `daybook:"now"`
+		}
+		stamped struct {
+			At   time.Time
+			Text string
+		}
+	)
+	app, _ := startPots(t, func(app *daybook.App, p pots) {
+		daybook.Transaction(app, "stamp", func(_ context.Context, w *aggregate.Work, c stamp) (stamped, error) {
+			p.In(w, "a").Append(potMoved{1})
+			return stamped{c.At, strings.Repeat("x", 2<<20)}, nil
+		})
+	})
+	first, _, err := app.Call[stamped](t.Context(), "", stamp{}, bus.WithKey("k"))
+	livetest.Check(t, err)
+	if again, _, err := app.Call[stamped](t.Context(), "", stamp{}, bus.WithKey("k")); err != nil || again != first {
+		t.Errorf("got the time %v and then %v, %v; want the same result", first.At, again.At, err)
+	}
+}
+
+func TestFailedQueryOfATransactionIsNoRefusal(t *testing.T) {
+	t.Parallel()
+	type lookUp struct{}
+	var pool *pgxpool.Pool
+	app, _ := startPots(t, func(app *daybook.App, _ pots) {
+		daybook.Transaction(app, "look_up", func(ctx context.Context, _ *aggregate.Work, _ lookUp) (rates int, err error) {
+			err = pool.QueryRow(ctx, "SELECT count(*) FROM rates").Scan(&rates)
+			return rates, err
+		})
+	})
+	pool = app.Pool
+	if reply, err := app.Send(t.Context(), "", lookUp{}, bus.WithKey("k")); err == nil || reply.Refused {
+		t.Errorf("without the table: got %+v, %v; want a failure", reply, err)
+	}
+	livetest.Exec(t, pool, "CREATE TABLE rates ()")
+	_, err := app.Send(t.Context(), "", lookUp{}, bus.WithKey("k"))
+	livetest.Check(t, err)
 }
 
 type (

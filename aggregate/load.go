@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
@@ -53,6 +54,10 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	stream, err := r.stream(ctx, id)
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", r.typ.stream(id), err)
+	}
+	if config.position == nil && config.asOf == nil && config.at == nil && stage.IsDeciding(ctx) {
+		return stateBox{}, 0, misuse("load %s: a daybook.Transaction would not notice if that state changed before its commit: "+
+			"use In(w, id).State()", stream)
 	}
 	if handler := copies.From(ctx); handler != nil && config.readsPresent(handler.Handling()) {
 		handler.NotePresent(r.typ.category)

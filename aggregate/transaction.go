@@ -8,10 +8,12 @@ import (
 	"log/slog"
 	"maps"
 	"reflect"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
@@ -22,6 +24,8 @@ import (
 const (
 	wholeResult  = "application/msgpack"
 	erasedResult = "application/msgpack; personal=erased"
+	// nowParameter may follow either, with the time in the command's fields as microseconds since 1970.
+	nowParameter = "; now="
 )
 
 // NewTransaction returns the executor of a command over several aggregates, and adds its declarations to set. result is
@@ -59,15 +63,18 @@ type transaction struct {
 	result *returnsOption // nil without a result
 }
 
-func (t *transaction) execute(ctx context.Context, decide func(context.Context, *Work) (any, error)) (stage.Transacted, error) {
+func (t *transaction) execute(ctx context.Context, now time.Time, decide func(context.Context, *Work, time.Time) (any, error)) (stage.Transacted, error) {
 	var refusal error
 	c := command{store: t.store, config: t.config, registered: true}
 	c.run = func(w *Work) error {
-		result, err := decide(stage.Deciding(w.ctx), w)
+		result, err := decide(stage.Deciding(w.ctx), w, now)
+		if errors.As(err, new(interface{ SQLState() string })) && !slices.ContainsFunc(t.config.refusals, func(r Refusal) bool { return errors.Is(err, r.err) }) {
+			err = w.fail(&storeError{w.operation, err}) // a failed query is no answer to the command
+		}
 		if refusal = w.refusal(err); refusal != nil || w.failed != nil {
 			return refusal
 		}
-		return t.setResult(w, result)
+		return t.setResult(w, result, now)
 	}
 	receipt, err := c.transact(ctx)
 	done := stage.Transacted{Token: receipt.Token, Attempts: receipt.Attempts, Repeated: receipt.Repeated}
@@ -83,7 +90,12 @@ func (t *transaction) execute(ctx context.Context, decide func(context.Context, 
 	case !receipt.Repeated:
 		done.Result = c.work.value
 	default:
-		if done.Result, err = t.firstResult(ctx, &c, receipt); err != nil {
+		contentType, micros, _ := strings.Cut(c.outcome.ContentType, nowParameter)
+		now = c.outcome.At.UTC() // for the outcome of a handler that this command has replaced
+		if n, err := strconv.ParseInt(micros, 10, 64); err == nil {
+			now = time.UnixMicro(n).UTC()
+		}
+		if done.Result, err = t.firstResult(ctx, &c, receipt, contentType); err != nil {
 			err = wrapStoreError(c.operation, fmt.Errorf("the command has taken effect, but its result cannot be read: %w", err))
 		}
 	}
@@ -92,7 +104,7 @@ func (t *transaction) execute(ctx context.Context, decide func(context.Context, 
 
 // setResult gives the caller a copy of the value that result points to. An outcome is not encrypted, so it gets no personal
 // values.
-func (t *transaction) setResult(w *Work, result any) (err error) {
+func (t *transaction) setResult(w *Work, result any, now time.Time) (err error) {
 	if t.result == nil {
 		return nil
 	}
@@ -107,6 +119,9 @@ func (t *transaction) setResult(w *Work, result any) (err error) {
 	if err != nil {
 		return w.fail(&storeError{w.operation, fmt.Errorf("the result: %w", err)})
 	}
+	if !now.IsZero() {
+		w.resultType += nowParameter + strconv.FormatInt(now.UnixMicro(), 10)
+	}
 	if len(w.result) > maxStoredResult {
 		w.result = nil
 	}
@@ -114,10 +129,10 @@ func (t *transaction) setResult(w *Work, result any) (err error) {
 }
 
 // firstResult returns the result for a duplicate. Unless its outcome has that whole, it is computed again.
-func (t *transaction) firstResult(ctx context.Context, c *command, first Receipt) (any, error) {
+func (t *transaction) firstResult(ctx context.Context, c *command, first Receipt, contentType string) (any, error) {
 	stored, storedErr := t.result.decode(first.Result)
 	known := storedErr == nil && len(first.Result) > 0 && encodesAs(stored, first.Result)
-	if known && c.outcome.ContentType == wholeResult {
+	if known && contentType == wholeResult {
 		return stored, nil
 	}
 	value, err := t.computeAgain(ctx, c, first)
@@ -127,12 +142,8 @@ func (t *transaction) firstResult(ctx context.Context, c *command, first Receipt
 		return reflect.Zero(t.result.result).Interface(), nil
 	case err != nil:
 		return nil, err
-	case known && c.outcome.ContentType == erasedResult:
-		times := roundtrip.Times(stored) // the bus has given this call a later time
-		maps.DeleteFunc(times, func(_ string, at time.Time) bool { return at.IsZero() })
-		if value = roundtrip.WithTimes(value, times); !encodesAs(personal.Erase(value), first.Result) {
-			return nil, errDecidesOtherwise
-		}
+	case known && contentType == erasedResult && !encodesAs(personal.Erase(value), first.Result):
+		return nil, errDecidesOtherwise
 	}
 	return value, nil
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/command/validation"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // WorkScenario tests a unit of work against events in any streams. It runs [aggregate.Transact] on a memory store, so
@@ -116,11 +118,15 @@ func (s *WorkScenario) When(run func(*aggregate.Work) error) *WorkScenario {
 	return s
 }
 
-// WhenCommand is When for the function of a daybook.Transaction. [WorkScenario.ThenResult] checks its result.
+// WhenCommand is When for the function of a daybook.Transaction. It calls the command's Validate first.
+// [WorkScenario.ThenResult] checks its result.
 func (s *WorkScenario) WhenCommand[C, R any](decide func(context.Context, *aggregate.Work, C) (R, error), command C) *WorkScenario {
 	s.t.Helper()
 	return s.When(func(w *aggregate.Work) (err error) {
-		s.result, err = decide(context.Background(), w, command)
+		if err := validation.Check(&command); err != nil {
+			return err
+		}
+		s.result, err = decide(stage.Deciding(context.Background()), w, command)
 		return err
 	})
 }

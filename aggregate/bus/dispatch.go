@@ -43,6 +43,8 @@ type dispatchState struct {
 	private keydetail.Private
 	// generatedKey is the command's key if Send generated it. No earlier call has an outcome under it.
 	generatedKey string
+	// now is the time in the fields with the tag daybook:"now", or zero without such a field.
+	now time.Time
 	// keyID is the ID that follows from the command's key, or zero if the command has come with another.
 	keyID uuid.UUID
 	// invalid is the error of Validate, if it has let the command pass as a duplicate.

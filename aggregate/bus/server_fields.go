@@ -109,6 +109,7 @@ func (c *Command) withServerFields(ctx context.Context) (*Command, error) {
 		switch field := payload.FieldByIndex(f.index); {
 		case !f.isID:
 			field.Set(reflect.ValueOf(now))
+			c.state.now = now
 		case field.Kind() == reflect.String:
 			field.SetString(c.fieldID(f.path, source).String())
 		default:
@@ -118,6 +119,22 @@ func (c *Command) withServerFields(ctx context.Context) (*Command, error) {
 	filled := *c
 	filled.Payload = payload.Interface()
 	return &filled, nil
+}
+
+// payloadAt returns the payload of a command from [Command.withServerFields], with another time in its fields.
+func (c *Command) payloadAt(now time.Time) any {
+	r := c.state.route
+	if c.state.now.IsZero() || now.Equal(c.state.now) {
+		return c.Payload
+	}
+	payload := reflect.New(r.goType).Elem()
+	payload.Set(reflect.ValueOf(c.Payload))
+	for _, f := range r.serverFields {
+		if !f.isID {
+			payload.FieldByIndex(f.index).Set(reflect.ValueOf(now))
+		}
+	}
+	return payload.Interface()
 }
 
 // exposesIDs reports whether the IDs of a command's fields can matter outside the events that its first call stores. A

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
@@ -38,7 +39,9 @@ func (r *registration) addTransaction(b *Bus, store aggregate.Store, result refl
 		if c.state.stage != nil {
 			ctx = stage.Activate(ctx, c.state.stage)
 		}
-		done, err := execute(ctx, func(ctx context.Context, w *aggregate.Work) (any, error) { return decide(ctx, w, c.Payload) })
+		done, err := execute(ctx, c.state.now, func(ctx context.Context, w *aggregate.Work, now time.Time) (any, error) {
+			return decide(ctx, w, c.payloadAt(now))
+		})
 		return Reply{
 			Stream: done.Stream, Version: done.Version, Token: done.Token, Result: done.Result,
 			Attempts: done.Attempts, Repeated: done.Repeated, Refused: done.Refused && !isTransient(err),

@@ -2,12 +2,14 @@ package stage
 
 import (
 	"context"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
 
 // Transaction executes one command of daybook.Transaction. W is *aggregate.Work, and decide returns a pointer to the result.
-type Transaction[W any] func(ctx context.Context, decide func(context.Context, W) (any, error)) (Transacted, error)
+// now is the time in the command's fields, or zero. For a duplicate, decide gets that of the first call.
+type Transaction[W any] func(ctx context.Context, now time.Time, decide func(ctx context.Context, w W, now time.Time) (any, error)) (Transacted, error)
 
 // Transacted has the fields of bus.Reply that a [Transaction] sets.
 type Transacted struct {
@@ -21,7 +23,7 @@ type Transacted struct {
 
 type decidingKey struct{}
 
-// Deciding returns the context for the function of a [Transaction], which must not write with it.
+// Deciding returns the context for the function of a [Transaction], which must not load or write with it.
 func Deciding(ctx context.Context) context.Context {
 	return context.WithValue(ctx, decidingKey{}, true)
 }
