@@ -74,13 +74,15 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	if err := validation.CheckCopy(payload); err != nil {
 		invalid = &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
-	switch {
-	case keyed:
+	if keyed && invalid == nil { // an invalid command stores nothing, and must keep no lock
 		if sent, err := a.wasSent(ctx, prepared); err != nil {
 			return uuid.Nil, err
 		} else if sent {
 			return a.enqueueRepeat(ctx, prepared)
 		}
+	}
+	switch {
+	case keyed:
 		operation, err := a.enqueueUnlessInvalid(ctx, prepared, invalid)
 		if err == nil {
 			keydetail.NoteKey(ctx)

@@ -13,7 +13,10 @@ import (
 
 func TestSnapshotOfARolledBackReleaseIsNotUsed(t *testing.T) {
 	testscale.Long(t)
-	type paidWithFee struct{ Amount, Fee int64 }
+	type paidWithFee struct {
+		Amount int64
+		Fee    int64 `oldcode:"ignore"`
+	}
 	f := newDeployFixture(t)
 	var old *aggregate.Repository[int64, paidAmount]
 	var next *aggregate.Repository[int64, paidWithFee]
