@@ -108,6 +108,13 @@ type Step struct {
 	Outlives bool `json:"outlives,omitempty"`
 	// Unheard is set if a flow ended as compensated without an undo of the command, whose reply or event may still come.
 	Unheard bool `json:"unheard,omitempty"`
+
+	// Item is the item of a flow's command or call, if it has one.
+	Item string `json:"item,omitempty"`
+	// Replaced is set if a flow has sent a later command of the same name and item.
+	Replaced bool `json:"replaced,omitempty"`
+	// Settled is set if a flow's command needs no undo: a reaction has said so, or its effect was reported to an operator.
+	Settled bool `json:"settled,omitempty"`
 }
 
 // Reason codes for an instance that is stuck or delayed. Some are stored; Explain derives the others.
@@ -240,6 +247,8 @@ type Input struct {
 	Timer   string
 	Due     time.Time // of Timer; zero if unknown
 	Action  *Action
+	// Earlier is set if Event precedes the start event, and is buffered until a declaration or an operator decides whether it counts.
+	Earlier bool
 }
 
 // StoredEvent returns the event as it is stored in the log. Its ID identifies the delivery, even if the event is split.
