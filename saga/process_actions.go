@@ -259,7 +259,9 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	} else if e != nil {
 		answer, ok := step.answers[e.Type]
 		if !ok || answer.outcome != want {
-			return t.actionError(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), "pass a declared event, or none")
+			remedy := fmt.Sprintf("pass no event, or one of its answers (if it succeeded: %s; if it had no effect: %s)",
+				cmp.Or(answerNames(step, succeeded), "none"), cmp.Or(answerNames(step, refused), "none"))
+			return t.actionError(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), remedy)
 		}
 		payload := t.in.Payload
 		if payload == nil {
