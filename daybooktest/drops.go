@@ -16,17 +16,15 @@ import (
 // logDropsTimeout is short, because a test may have made its database unavailable.
 const logDropsTimeout = 2 * time.Second
 
-// FailOnDrops makes the test fail, at its end, if a saga has dropped a start event, a delayed command or an answer. By
-// default these are only logged. An answer whose key still has no instance then counts as dropped. Config.Accept
-// exempts a saga that drops events on purpose. The findings saga-command-merged, saga-command-repeated, saga-effect-left,
+// FailOnDrops makes the test fail, at its end, if a saga has dropped an answer. By
+// default that is only logged. An answer whose key still has no instance then counts as dropped. Config.Accept
+// exempts a saga that drops events on purpose. The findings saga-command-repeated, saga-effect-left,
 // saga-refusal-undeclared and saga-time-zero fail no test.
-//
-// A start event is dropped only while an earlier instance runs, so send overlapping commands before you call [App.Settle].
 func (a *App) FailOnDrops(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
 		t.Helper()
-		exempt := []string{flow.CodeCommandMerged, flow.CodeCommandRepeated, flow.CodeEffectLeft, flow.CodeRefusalUndeclared, flow.CodeTimeZero}
+		exempt := []string{flow.CodeCommandRepeated, flow.CodeEffectLeft, flow.CodeRefusalUndeclared, flow.CodeTimeZero}
 		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf, exempt...), a.failForEarlyAnswers(t)); err != nil {
 			t.Errorf("daybooktest: FailOnDrops: %v", err)
 		}

@@ -11,14 +11,14 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// AfterOption is an option of [After]. Create one with [KeyedBy], [CountFrom] or [Spread].
+// AfterOption is an option of [After]. Create one with [KeyedBy], [KeepFirst], [HoldSecond], [CountFrom] or [Spread].
 type AfterOption struct {
 	spread time.Duration
 	key    *untypedKey
 	from   *eventTime
+	second secondStart
 }
 
 // eventTime holds the argument of [CountFrom], without its type parameter.
@@ -67,10 +67,9 @@ type Cancel struct{ keys []AnyKey }
 // The delay counts from the time the event was recorded, by the store's clock, unless you pass [CountFrom].
 // The instance key is the command's target, unless you pass [KeyedBy].
 //
-// Further start events for that key are dropped until the command has been executed. One that follows the command's own
-// event starts a new run, even if the saga has yet to receive the result.
-// The finding saga-start-dropped reports each drop. If an equal command is still waiting, the finding is the suspicion
-// saga-command-merged.
+// Until the command has been executed, a further start event for that key is held for an operator, unless you pass
+// [KeepFirst]. One that follows the command's own event starts a new run, even if the saga has yet to receive the result.
+// A command that has neither a target nor a key is held too. To skip an event, return no target and the zero command.
 //
 // A command that its handler refuses ends the instance normally. A command that fails is retried indefinitely, with a
 // backoff of up to 60 s. An error that is marked with bus.Permanent makes the instance stuck instead.
@@ -78,20 +77,24 @@ type Cancel struct{ keys []AnyKey }
 // A delayed command has no versions. If you add an event type to it, deploy the change to every process before any
 // event of that type is appended.
 func After(name string, d time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel, options ...AfterOption) Definition {
+	c := &validator{saga: name, version: 1, catalog: events}
 	var spread time.Duration
 	var from *eventTime
 	start := startPlan{source: flow.KeyFromTarget}
 	for _, o := range options {
 		switch {
 		case o.key != nil:
-			start = startPlan{source: flow.KeyFromFunction, key: o.key}
+			start.source, start.key = flow.KeyFromFunction, o.key
+		case o.second != 0 && start.second != 0 && o.second != start.second:
+			c.addError("", "pass only one of them", "KeepFirst and HoldSecond contradict each other")
+		case o.second != 0:
+			start.second = o.second
 		case o.from != nil:
 			from = o.from
 		default:
 			spread = o.spread
 		}
 	}
-	c := &validator{saga: name, version: 1, catalog: events}
 	c.checkCommon()
 	c.checkTrigger("when", when)
 	switch {
@@ -137,7 +140,6 @@ func After(name string, d time.Duration, events *eventstore.Catalog, when Trigge
 
 const (
 	dueTimer = "due"
-	dueExtra = "due:" // the entry of Instance.Extra with the time that CountFrom has given
 	sendStep = "send" // the only step of a delayed command
 )
 
@@ -209,23 +211,6 @@ func (m *afterMachine) prepare(ctx context.Context, prep flow.Preparer, ref flow
 	return delayed{To: to, Name: payloadName(payload), Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data}, nil
 }
 
-// repeatsCommand reports whether the input is a start event whose command is known to equal the instance's.
-// With [CountFrom], so must its time.
-func (m *afterMachine) repeatsCommand(r *recorder) bool {
-	next, err := m.prepare(r.ctx, r.prep, r.i.Ref, r.in)
-	waiting := r.i.Data.(delayed)
-	if err != nil || next.To != waiting.To || next.Type != waiting.Type {
-		return false
-	}
-	if m.from != nil {
-		if due, err := m.dueAt(r.in); err != nil || due.Format(time.RFC3339Nano) != r.i.Extra[dueExtra] {
-			return false
-		}
-	}
-	equal, err := personal.Equal(waiting.Data, next.Data)
-	return err == nil && equal
-}
-
 func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
 	if in.Event == nil {
 		return nil, flow.Effects{}, errors.New("saga: begin: there is no event")
@@ -249,7 +234,6 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 		from, _ := m.from.of(in.Payload, in.Event) // dueAt has returned its error
 		r.reportZeroTime(flow.ZeroDueTime, sendStep, from)
 		timer.After, timer.From = 0, due
-		i.Extra[dueExtra] = due.Format(time.RFC3339Nano)
 	}
 	r.setTimer(timer)
 	return i, r.fx, nil
@@ -279,7 +263,6 @@ func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.In
 	case in.Event != nil && len(m.keys[in.Event.Type]) > 0 && s == nil:
 		m.end(r, "not sent: "+in.Event.Type)
 	case in.Event != nil && len(m.keys[in.Event.Type]) == 0:
-		r.fx.Merged = s == nil && m.repeatsCommand(r)
 		r.ignore("", flow.RunningPrefix+in.Event.Type)
 	case in.Event != nil:
 		r.ignore("", "late or duplicate event: "+in.Event.Type)

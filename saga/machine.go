@@ -39,6 +39,7 @@ type baseMachine struct {
 type startPlan struct {
 	source flow.KeySource
 	key    *untypedKey
+	second secondStart
 	begin  func(any, *eventstore.RecordedEvent) (any, error)
 }
 
@@ -150,7 +151,7 @@ func newBaseMachine[S any](name string, version int, kind string, catalog *event
 	}
 	for _, on := range start.on {
 		if eventType, ok := m.typeName(on.event); ok {
-			m.starts[eventType] = startPlan{source: on.source, key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
+			m.starts[eventType] = startPlan{source: on.source, key: on.key, second: on.second, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
 				return on.begin(payload, e)
 			}}
 		}

@@ -127,7 +127,7 @@ func TestBufferedEventOfUnreadTypeIsSkipped(t *testing.T) {
 	stop()
 	w.start(w.manager(fastConfig(), one))
 	w.awaitInputs("x", 1, "opened; answered one")
-	if got := w.queryText("SELECT text FROM daybook.saga_history WHERE kind = 'ignored' AND event IS NOT NULL ORDER BY entry LIMIT 1"); got != "script.poked was buffered, but version 1 does not read it" {
+	if got := w.queryText("SELECT text FROM daybook.saga_history WHERE kind = 'ignored' AND event IS NOT NULL ORDER BY entry LIMIT 1"); got != "script.poked has arrived, but version 1 does not read it" {
 		t.Errorf("got history text %q, want a note that the event was skipped", got)
 	}
 	if got := w.column("x", 1, "stuck || held"); got != "0" {

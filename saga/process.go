@@ -73,15 +73,17 @@ type starter[S any] struct {
 	event  reflect.Type
 	source flow.KeySource
 	key    *untypedKey // nil to use the ID of the event's stream
+	second secondStart
 	begin  func(any, *eventstore.RecordedEvent) (S, error)
 }
 
 // StartOn starts an instance for the stream of an event of type E. The function begin returns its initial state. The
 // instance key is the ID of that stream. If one stream can ask for several instances at a time, use [StartOnEach].
 //
-// A key has at most one active run. A start event that arrives during that run is dropped, unless a [ReactKey] routes it
-// to the run. The finding saga-start-dropped reports that. After the run ends, the next start event begins a new run
-// with a new state, and the old history is retained. The same event never starts two runs.
+// A key has at most one active run. A start event that arrives during that run is held, unless a [ReactKey] routes it to
+// the run or the start has [Start.KeepFirst]. The run goes on, and the event is listed as stuck until an operator starts or
+// drops it. After the run ends, the next start event begins a new run with a new state, and the old history is retained.
+// The same event never starts two runs.
 func StartOn[S, E any](begin func(Event[E]) S) Start[S] {
 	s := starter[S]{event: reflect.TypeFor[E](), source: flow.KeyFromStream}
 	if begin != nil {

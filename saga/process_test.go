@@ -63,7 +63,7 @@ func TestRedundantInputsAreIgnored(t *testing.T) {
 		WhenCausedBy("take-payment", paymentDeclined{}).ThenNothing().ThenRunning().
 		When(paymentTaken{"812", "r2"}).ThenNothing().
 		ThenState(shop{Order: "812", Account: "ada", Shelf: "s1", Receipt: "r1", Cents: 500, Starts: 1}).
-		When(orderPlaced{"bob", 1}).ThenNothing().ThenRunning()
+		When(orderPlaced{"bob", 1}).ThenNothing().ThenRunning().ThenHolds(orderPlaced{"bob", 1})
 }
 
 func TestSuccessByReply(t *testing.T) {
@@ -213,7 +213,7 @@ func TestOneActiveRunPerKey(t *testing.T) {
 		again := saga.KeyOf(func(e saga.Event[orderAgain]) string { return e.Payload.Order })
 		p.Start = saga.StartOnAny(p.Start, saga.StartOnKey(func(e saga.Event[orderAgain]) shop { return shop{Order: e.Payload.Order} }, again))
 	})
-	ordered(t, d).When(orderAgain{"812"}).ThenNothing().When(stockRejected{}).ThenCompensated().
+	ordered(t, d).When(orderAgain{"812"}).ThenNothing().ThenHolds(orderAgain{"812"}).When(stockRejected{}).ThenCompensated().
 		When(orderAgain{"812"}).ThenSends(reserveStock{}).ThenState(shop{Order: "812"})
 }
 

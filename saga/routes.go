@@ -13,12 +13,14 @@ type routeCollector interface {
 	// collectRoutes completes a compiled machine.
 	collectRoutes()
 	routing() flow.Routing
+	startQuestions() []flow.Question
 }
 
 func (m *baseMachine) routing() flow.Routing {
-	r := flow.Routing{KeySources: map[string]flow.KeySource{}, ByKey: len(m.keys) > 0}
+	r := flow.Routing{KeySources: map[string]flow.KeySource{}, KeepsFirst: map[string]bool{}, ByKey: len(m.keys) > 0}
 	for eventType, start := range m.starts {
 		r.KeySources[eventType] = start.source
+		r.KeepsFirst[eventType] = start.second == keepFirst
 	}
 	return r
 }

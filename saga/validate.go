@@ -24,6 +24,7 @@ type validator struct {
 	catalog *eventstore.Catalog
 	errs    []error
 	sends   []flow.Send
+	asked   []flow.Question
 	within  string // the path of the child whose steps are being checked
 }
 
@@ -49,7 +50,9 @@ func (c *validator) definition(parts flow.Parts, diagram func() string) *definit
 	if m, ok := parts.Machine.(routeCollector); ok {
 		m.collectRoutes()
 		parts.Routing = m.routing()
+		c.asked = append(c.asked, m.startQuestions()...)
 	}
+	parts.Questions = c.asked
 	if len(c.errs) == 0 {
 		parts.Outline = outlineOf(parts.Machine)
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // DropCause says why an event that a saga reads has had no effect. Its values are stored.
@@ -15,10 +14,6 @@ type DropCause string
 
 // The causes of drops.
 const (
-	StartDropped    DropCause = "start"     // a run of its key was active
-	DelayedDropped  DropCause = "delayed"   // another delayed command had its key
-	DelayedMerged   DropCause = "merged"    // an equal delayed command was waiting under its key
-	TargetMissing   DropCause = "target"    // its delayed command has neither a key nor a target
 	AnswerEarly     DropCause = "early"     // it precedes the start of its key's run
 	AnswerUnmatched DropCause = "unmatched" // its key has no run
 	AnswerStray     DropCause = "item"      // its run has no such item or child
@@ -33,49 +28,20 @@ type Stray struct {
 
 // The codes of the findings that drops cause.
 const (
-	CodeStartDropped    = "saga-start-dropped"
-	CodeCommandMerged   = "saga-command-merged"
 	CodeEffectLeft      = "saga-effect-left"
 	CodeAnswerEarly     = "saga-answer-early"
 	CodeAnswerUnmatched = "saga-answer-unmatched"
 )
 
-// OfStart reports whether the dropped event is a start event.
-func (c DropCause) OfStart() bool {
-	return c != AnswerEarly && c != AnswerUnmatched && c != AnswerStray && c != EffectLeft && !c.IsGuess()
-}
-
-// IsSuspicion reports whether a correct program can have such drops: an answer may concern no instance, and one reminder
-// may serve for many events.
-func (c DropCause) IsSuspicion() bool { return !c.OfStart() || c == DelayedMerged }
-
-// Finding describes count drops of events of the given types.
+// Finding describes count drops of events of the given types. It has no code for a cause that only earlier releases counted.
 func (c DropCause) Finding(saga string, count int64, types ...string) finding.Finding {
 	if g, ok := countedGuesses[c]; ok {
 		return g.finding(saga, count, types)
 	}
-	f := finding.Finding{Code: CodeStartDropped, Subject: saga}
+	f := finding.Finding{Subject: saga, Suspicion: true}
 	verb := "has dropped"
 	var noun, reason string
 	switch c {
-	case StartDropped:
-		noun = "start event"
-		reason = "an instance with the same key was running"
-		f.Remedy = "give each event its own instance with saga.StartOnEach, or with saga.StartOnKey and a key of its own; then request the dropped work again"
-	case DelayedDropped:
-		noun = "delayed command"
-		reason = "another one had the same key"
-		f.Remedy = "give each command a key of its own with saga.KeyedBy, and let Unless return that key; " +
-			"it then no longer cancels the commands that already wait, and the dropped ones are not sent"
-	case DelayedMerged:
-		f.Code = CodeCommandMerged
-		noun = "delayed command"
-		reason = "an equal one of another event was waiting under the same key"
-		f.Remedy = "if each event needs its command, give each a key of its own with saga.KeyedBy, and let Unless return that key"
-	case TargetMissing:
-		noun = "delayed command"
-		reason = "saga.When returned no target"
-		f.Remedy = "return a target, or pass saga.KeyedBy; to skip an event, return the zero command"
 	case EffectLeft:
 		f.Code = CodeEffectLeft
 		verb = "may have left"
@@ -95,7 +61,7 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 		noun = "answer"
 		reason = "the instance had no such item, had skipped its step, or held too many early answers"
 		f.Remedy = `let saga.ItemKeyOf return an item as Each does, or the key "" for an event that concerns none; the instance's history has each answer`
-	default:
+	case AnswerUnmatched:
 		f.Code = CodeAnswerUnmatched
 		noun = "answer"
 		reason = "no instance had the key"
@@ -107,25 +73,4 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 	f.Cause = fmt.Sprintf("saga %q %s %d %s (%s), because %s", saga, verb, count, noun, strings.Join(types, ", "), reason)
 	f.Remedy += fmt.Sprintf("; if this is intended, add %q to Config.Accept", f.ID())
 	return f
-}
-
-// StartDropCause returns the cause with which a reaction of m has dropped a start event whose key is taken.
-func StartDropCause(m Machine, fx Effects) DropCause {
-	switch {
-	case fx.Merged:
-		return DelayedMerged
-	case m.Kind() == "after":
-		return DelayedDropped
-	}
-	return StartDropped
-}
-
-// IgnoredStart reports whether a reaction has ignored a start event of the instance's own key.
-func IgnoredStart(m Machine, i *Instance, in Input, fx Effects) bool {
-	// An event that reaches an ended run by its cause goes on to start the next run.
-	if in.Event == nil || fx.Ignored == 0 || in.Origin != (Origin{}) && i.HasEnded() {
-		return false
-	}
-	key, starts, err := m.Starts(in.Event, in.Payload)
-	return err == nil && starts && tenancy.Prefix(i.KeyTenant, key) == i.Key
 }

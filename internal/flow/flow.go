@@ -321,8 +321,6 @@ type Effects struct {
 	Withdrawn []Command
 	// Ignored counts inputs that changed nothing.
 	Ignored int
-	// Merged is set if an ignored start event asks for a command that equals the one which the instance will send.
-	Merged bool
 	// Unmatched describes an event that the instance has missed, and the remedy; see [StreamWatcher].
 	Unmatched string
 	// NotUndone names the commands of a flow that may have left an effect; see [EffectLeft].

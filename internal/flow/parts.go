@@ -22,6 +22,7 @@ type Parts struct {
 	Start      Start
 	Routing    Routing
 	Outline    Outline // zero for a reactor
+	Questions  []Question
 }
 
 // Start is the position from which a saga reads when it is first installed.

@@ -6,9 +6,8 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// FailOnDrops makes the scenario fail if the saga drops a start event, a delayed command, an answer that precedes its
-// start, or one for an item that it does not run. By default it only logs them, because a saga may drop events on purpose.
-// A delayed command that equals the waiting one is always only logged.
+// FailOnDrops makes the scenario fail if the saga drops an answer that precedes its start, or one for an item that it
+// does not run. By default it only logs them, because a saga may drop events on purpose.
 func (s *Scenario) FailOnDrops() *Scenario {
 	s.failOnDrops = true
 	return s
@@ -18,7 +17,7 @@ func (s *Scenario) reportDrop(method string, cause flow.DropCause, in flow.Input
 	s.t.Helper()
 	f := cause.Finding(s.def.Name(), 1, in.Event.Type)
 	const format = "%s: %s: %s\n  started by: %T%+[4]v\n  dropped:    %T%+[5]v"
-	if s.failOnDrops && cause != flow.DelayedMerged {
+	if s.failOnDrops {
 		s.fatalf(format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
 	}
 	s.t.Logf("sagatest: "+format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
@@ -36,10 +35,6 @@ func (s *Scenario) reportStray(method string, stray flow.Stray) {
 // keepPreceding keeps an event that is delivered before the first start. Only the answer of a Wait can count.
 func (s *Scenario) keepPreceding(method string, e routedEvent) {
 	s.t.Helper()
-	if checker, ok := s.parts.Machine.(flow.TargetChecker); ok && checker.LacksTarget(e.Event, e.Payload) {
-		f := flow.TargetMissing.Finding(s.def.Name(), 1, e.Event.Type)
-		s.fatalf("%s: %s: %s", method, f.Cause, f.Remedy)
-	}
 	const format = "%s: %T is not a start event, and no instance has started: deliver a start event first"
 	if _, awaited := s.parts.Routing.Awaited[e.Event.Type]; len(e.keys) == 0 || !awaited {
 		s.fatalf(format, method, e.Payload)

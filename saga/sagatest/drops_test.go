@@ -36,14 +36,7 @@ func TestFailOnDrops(t *testing.T) {
 		run  func(scenario)
 		want string
 	}{
-		"second start":      {definition, func(s scenario) { s.Given(asked{}, asked{}) }, "saga.StartOnEach"},
-		"an instance each":  {each, func(s scenario) { s.Given(asked{}, given{}).ThenCompleted().Given(asked{}).ThenAwaits("first") }, ""},
-		"different command": {askLater("ada"), func(s scenario) { s.Given(given{"a"}, given{"b"}) }, "given{Text:a}\n  dropped:    sagatest_test.given{Text:b}"},
-		"equal command":     {askLater("ada"), func(s scenario) { s.Given(given{"a"}, given{"a"}) }, ""},
-		"equal command, after the first was sent": {askLater("ada"), func(s scenario) {
-			s.Given(given{"a"}).After(time.Minute).ThenSends(ask{"a"}).WhenKeyed(given{"a"})
-		}, "saga.KeyedBy"},
-		"no target": {askLater(""), func(s scenario) { s.Given(given{"a"}) }, "returned no target"},
+		"an instance each": {each, func(s scenario) { s.Given(asked{}, given{}).ThenCompleted().Given(asked{}).ThenAwaits("first") }, ""},
 		"skipped despite a key": {askLater("", saga.KeyedBy(saga.KeyOf(func(saga.Event[given]) string { return "a" }))), func(s scenario) {
 			s.Given(given{})
 		}, "not a start event"},
@@ -74,26 +67,6 @@ type loggingTB struct {
 }
 
 func (l *loggingTB) Logf(format string, args ...any) { l.log += fmt.Sprintf(format, args...) }
-
-func TestDropsAreLoggedByDefault(t *testing.T) {
-	t.Parallel()
-	tb := &loggingTB{TB: t}
-	sagatest.For(tb, definition).Given(asked{}, asked{}).ThenAwaits("first")
-	if want := `saga "talk" has dropped 1 start event (asked)`; !strings.Contains(tb.log, want) {
-		t.Errorf("got the log %q, want %q", tb.log, want)
-	}
-}
-
-func TestEqualDelayedCommandIsLogged(t *testing.T) {
-	t.Parallel()
-	tb := &loggingTB{TB: t}
-	sagatest.For(tb, askLater("ada")).FailOnDrops().Given(given{"a"}, given{"a"}).After(time.Minute).ThenSends(ask{"a"})
-	for _, want := range []string{"an equal one of another event", "saga.KeyedBy", "saga-command-merged:"} {
-		if !strings.Contains(tb.log, want) {
-			t.Errorf("got the log %q, want %q", tb.log, want)
-		}
-	}
-}
 
 func TestEarlierAnswersAreDeclaredOrLogged(t *testing.T) {
 	t.Parallel()

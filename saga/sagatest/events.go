@@ -29,6 +29,10 @@ func (s *Scenario) deliverEvent(method string, event any, findCause causeFinder)
 		return
 	}
 	e := s.route(method, in)
+	if checker, ok := s.parts.Machine.(flow.TargetChecker); ok && checker.LacksTarget(in.Event, in.Payload) {
+		s.hold(in, flow.TargetMissing, "")
+		return
+	}
 	if s.instance == nil {
 		if !e.starts {
 			s.keepPreceding(method, e)

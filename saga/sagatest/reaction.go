@@ -54,8 +54,8 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 		s.t.Logf("sagatest: %s: %s: %s", method, f.Cause, f.Remedy)
 	}
 	s.logGuesses(method, fx.Guesses)
-	if flow.IgnoredStart(s.parts.Machine, i, in, fx) {
-		s.reportDrop(method, flow.StartDropCause(s.parts.Machine, fx), in)
+	if fx.Ignored > 0 {
+		s.holdIgnored(in)
 	}
 	for _, stray := range fx.Strays {
 		s.reportStray(method, stray)

@@ -40,6 +40,7 @@ type Scenario struct {
 	startPayload any
 	preceding    []routedEvent // the answers that were delivered before the first start
 	elapsed      []string      // the new timers whose time may have passed
+	held         []heldEvent   // in order of arrival
 	failOnDrops  bool
 	guessed      []flow.GuessAt // those that were logged
 
@@ -68,6 +69,7 @@ func For(t testing.TB, def saga.Definition) *Scenario {
 		preparer: preparer{payloads: map[string]any{}},
 	}
 	s.checkPurity()
+	t.Cleanup(s.requireHeldChecked)
 	t.Cleanup(func() {
 		if left := withoutFinal(s.unchecked); len(left) > 0 && !t.Failed() {
 			t.Errorf("sagatest: unchecked commands %s: end the scenario with ThenSends or ThenCompensates%s", describeCommands(left), s.report())

@@ -35,7 +35,7 @@ var scenarios = map[string]struct {
 	"definitions":   {testDefinitions, []string{"declared keys", "source of keys", "shared limits"}},
 	"stored events": {testStoredEvents, []string{"stored data", "stored data at start", "imported data", "unreadable events", "unclaimed names", "renames", "privacy tags"}},
 	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "replays", "merged keys", "exposed read models", "access to read models"}},
-	"sagas":         {testSagas, []string{"saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit"}},
+	"sagas":         {testSagas, []string{"saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit", "meanings of sagas"}},
 	"database":      {testDatabase, []string{"history", "restore detection", "excess privileges", "privileges", "tenancy to rehearse"}},
 	"grants":        {testGrants, []string{"open tables", "open queues", "grants of the role", "lost grants"}},
 	"tags":          {testTags, []string{"new tags", "declared tags", "duplicate keys"}},
@@ -192,10 +192,14 @@ func testSagas(f *fixture) {
 	f.raises(f.release(), "fit of an edit", "daybook reset")
 
 	batch := new(pgx.Batch)
-	sagadrops.Add(batch, "daybook", "checkout", []sagadrops.Kind{{Cause: flow.StartDropped, Type: "order.placed"}})
+	sagadrops.Add(batch, "daybook", "checkout", []sagadrops.Kind{{Cause: flow.AnswerUnmatched, Type: "order.placed"}})
 	livetest.Check(f, f.Pool.SendBatch(f.Context(), batch).Close())
-	f.raises(same, "saga drops", "saga-start-dropped:checkout")
+	f.raises(same, "saga drops", "saga-answer-unmatched:checkout")
 	f.passes(f.release(), "saga drops") // the saga of another program
+
+	f.passes(same, "meanings of sagas")
+	f.exec("UPDATE daybook.consumers SET created_at = '2020-01-01'")
+	f.raises(same, "meanings of sagas", ".KeepFirst()")
 }
 
 func testDatabase(f *fixture) {

@@ -11,9 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -121,38 +119,4 @@ func TestLateOrUnknownCancellationIsNotSilent(t *testing.T) {
 	if n := strings.Count(log.String(), "CancelOn has no instance"); n != 1 {
 		t.Errorf("got %d log lines about requests without an instance, want 1", n)
 	}
-}
-
-func TestCancellationOfAVersionWithoutCancelOnIsLogged(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	var log livetest.LogBuffer
-	call := saga.Call(new(callLog[membership]).record, nil)
-	first := saga.Process[membership]{
-		Name: "membership", Version: 1, Events: planEvents, Start: saga.StartOn(startMembership),
-		Steps: []saga.Step[membership]{{Name: "admit", Do: call, Pivot: true}},
-	}
-	second := first
-	second.Version = 2
-	second.CancelRefused = call
-	byStream := saga.KeyOf(func(e saga.Event[planDropped]) string { return e.Stream.ID })
-	second.CancelOn = []saga.Answer[membership]{saga.OnKey(byStream, func(m membership, _ saga.Event[planDropped]) membership { return m })}
-	pool := pgtest.New(t)
-	old := apptest.New(t, pool, func(app *daybook.App) { app.Sagas(saga.Define(first)) })
-	livetest.Check(t, old.Migrate(t.Context()))
-	running, stop := context.WithCancel(t.Context())
-	defer stop()
-	stopped := make(chan error, 1)
-	go func() { stopped <- old.Run(running) }()
-	appendPlanEvent(t, &daybooktest.App{App: old}, "plan-7", planChosen{})
-	livetest.Until(t, pool, "the instance completes", "SELECT count(*) = 1 FROM daybook.sagas WHERE state = 'completed'")
-	stop()
-	livetest.Check(t, <-stopped)
-
-	app := daybook.New(pool, daybook.Config{Logger: log.Logger()})
-	t.Cleanup(app.Close)
-	app.Sagas(saga.Define(first), saga.Define(second))
-	apptest.Start(t, app)
-	appendPlanEvent(t, &daybooktest.App{App: app}, "plan-7", planDropped{})
-	livetest.Eventually(t, "the request is logged", func() bool { return strings.Contains(log.String(), "whose version lacks it") })
 }

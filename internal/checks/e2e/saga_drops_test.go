@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -75,50 +74,18 @@ func runSagaRelease(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, defini
 	return app, livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 }
 
-func TestDroppedStartsWarnUntilAcceptedOrCorrected(t *testing.T) {
+func TestAnswerForAnOldVersionIsNotUnmatched(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
-	var log livetest.LogBuffer
-	wantWarning := func(want string) {
-		t.Helper()
-		status, err := overview.Read(t.Context(), pool, "")
-		livetest.Check(t, err)
-		got := ""
-		for _, p := range status.Problems {
-			if p.Kind == overview.Findings && p.Severity == overview.Warning {
-				got = p.Summary
-			}
-		}
-		if !strings.Contains(got, want) || want == "" && got != "" {
-			t.Errorf("status warns of %q, want %q", got, want)
-		}
-	}
-	place := func(n int, accept string, definitions ...saga.Definition) {
-		app, stop := runSagaRelease(t, pool, daybook.Config{Accept: strings.Fields(accept), Logger: log.Logger()}, definitions...)
-		sendEach(t, t.Context(), app, "1", slices.Repeat([]any{apptest.Place{Cents: 5}}, n)...)
-		livetest.Check(t, apptest.WaitIdle(t, app))
-		stop()
-	}
 	v1 := awaitPayment("prepay", 1, saga.StartOn(newPrepaid), paidFor)
-	v2 := awaitPayment("prepay", 2, saga.StartOn(newPrepaid), paidFor)
-	v3 := awaitPayment("prepay", 3, saga.StartOnEach(newPrepaid), paidFor)
-
-	place(3, "", v1)
-	wantWarning(`saga "prepay" has dropped 2 start events (order.placed)`)
-	place(1, "saga-start-dropped:prepay", v1)
-	wantWarning("")
-	if n := strings.Count(log.String(), "saga.StartOnEach"); n != 2 {
-		t.Errorf("got %d warnings, want 2:\n%s", n, log.String())
-	}
-	place(1, "", v1, v2)
-	wantWarning("has dropped 4 start events")
-	place(2, "", v1, v2, v3)
-	wantWarning("")
-	wantColumn(t, pool, "SELECT version::text FROM daybook.sagas ORDER BY 1", "1", "3", "3")
+	old, stop := runSagaRelease(t, pool, daybook.Config{}, v1)
+	apptest.PlaceOrder(t, old, "1")
+	livetest.Check(t, apptest.WaitIdle(t, old))
+	stop()
 
 	// An answer that reaches an old instance is not unmatched, although the newest version gives it another key.
-	v4 := awaitPayment("prepay", 4, saga.StartOnEach(newPrepaid), func(saga.Event[apptest.Paid]) string { return "other" })
-	app, _ := runSagaRelease(t, pool, daybook.Config{Logger: log.Logger()}, v1, v3, v4)
+	v2 := awaitPayment("prepay", 2, saga.StartOnEach(newPrepaid), func(saga.Event[apptest.Paid]) string { return "other" })
+	app, _ := runSagaRelease(t, pool, daybook.Config{}, v1, v2)
 	sendEach(t, t.Context(), app, "1", apptest.Pay{})
 	livetest.Check(t, apptest.WaitIdle(t, app))
 	wantColumn(t, pool, "SELECT key FROM daybook.sagas WHERE state = 'completed'", "1")
@@ -154,7 +121,7 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	}
 	idle := func(s prepaid, _ saga.Event[apptest.Placed], _ *saga.Effects) prepaid { return s }
 	var log livetest.LogBuffer
-	app := daybooktest.Start(t, daybook.Config{Logger: log.Logger(), Accept: []string{"saga-start-dropped:flow"}}, func(app *daybook.App) {
+	app := daybooktest.Start(t, daybook.Config{Logger: log.Logger(), Accept: []string{"saga-answer-unmatched:each"}}, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		daybook.Handle(app, "remind", func(context.Context, string, remindPayer) (bus.Reply, error) { return bus.Reply{}, nil })
 		app.Sagas(
@@ -180,8 +147,9 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	_, err = operator.Resume(ctx, admin.Of("paused", "1"), false)
 	livetest.Check(t, err)
 	app.Settle(t)
-	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 2", "ends early 1", "ends start 1",
-		"flow start 2", "no-target target 3", "paused start 2", "remind delayed 1", "remind merged 1")
+	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 2", "ends early 1")
+	wantColumn(t, app.Pool, "SELECT saga || ' ' || count(*) FROM daybook.sagas WHERE kind = 'held' GROUP BY saga ORDER BY saga",
+		"ends 1", "flow 2", "no-target 3", "paused 2", "remind 2")
 	wantColumn(t, app.Pool, "SELECT saga FROM daybook.saga_history WHERE text = 'order.paid, after the instance had ended'", "ends")
 
 	sendEach(t, ctx, app.App, "for-nobody", apptest.Pay{})
@@ -192,12 +160,12 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	if want := `saga "paused" has answers for the keys ["nobody"]`; !strings.Contains(tb.errors, want) {
 		t.Errorf("FailOnDrops reports %q, want %q", tb.errors, want)
 	}
-	if !strings.Contains(tb.errors, `saga "remind" has dropped 1 delayed command`) || strings.Contains(tb.errors, `"flow"`) {
+	if !strings.Contains(tb.errors, `saga "ends" has dropped 1 answer`) || strings.Contains(tb.errors, `saga "each" has dropped`) {
 		t.Errorf("FailOnDrops reports %q, want the drops that are not accepted", tb.errors)
 	}
 	found, err := app.Findings(ctx)
 	livetest.Check(t, err)
-	if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-start-dropped:flow" && f.Accepted }) {
+	if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-answer-unmatched:each" && f.Accepted }) {
 		t.Errorf("got the findings %v, want the accepted one too", found)
 	}
 }

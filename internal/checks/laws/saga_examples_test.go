@@ -107,12 +107,9 @@ func TestSagaReadersAgree(t *testing.T) {
 		}
 	})
 	t.Run("equal delayed commands", func(t *testing.T) {
-		found, err := app.Findings(ctx)
-		if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-command-merged:give-back" && f.Suspicion }) {
-			t.Errorf("got the findings %v and %v, want a suspicion", found, err)
-		}
-		if !strings.Contains(log.String(), "saga.KeyedBy") {
-			t.Errorf("the log lacks the remedy:\n%s", log.String())
+		const sql = "SELECT stuck_text FROM daybook.sagas WHERE saga = 'give-back' AND stuck <> ''"
+		if held := livetest.QueryColumn[string](t, app.Pool, sql); len(held) != 1 || !strings.Contains(held[0], "saga.KeyedBy") {
+			t.Errorf("got the held events %q, want one with its remedy", held)
 		}
 	})
 }

@@ -32,7 +32,7 @@ var (
 
 	pickup = saga.Define(saga.Process[Collected]{
 		Name: "pickup", Version: 1, Events: parcelEvents,
-		Start: saga.StartOn(func(saga.Event[Announced]) Collected { return Collected{Person: "bob"} }),
+		Start: saga.StartOn(func(saga.Event[Announced]) Collected { return Collected{Person: "bob"} }).KeepFirst(),
 		Steps: []saga.Step[Collected]{{
 			Name: "collection", Do: saga.Wait[Collected](), Deadline: time.Hour, NothingToUndo: "only waits",
 			Succeeded: []saga.Answer[Collected]{saga.OnKey(
@@ -42,7 +42,7 @@ var (
 	})
 )
 
-// droppedEvents has the counts of a dropped start event and of an answer for an unknown child, and an answer that waits for
+// droppedEvents has an ignored start event, the count of an answer for an unknown child, and an answer that waits for
 // its start event.
 var droppedEvents = feature{
 	name: "dropped events",

@@ -17,7 +17,7 @@ const runSQL = `octet_length(s.key) || ':' || s.key || ':' || s.run`
 
 // UnfinishedSQL selects the instances that can still receive an input. $1 lists sagas to omit, and $2 is a tenant or empty.
 var UnfinishedSQL = `
-SELECT ` + instanceColumns + ` FROM {schema}.sagas s WHERE s.ended_at IS NULL AND s.saga <> ALL ($1::text[]) AND $2::text IN ('', s.tenant)
+SELECT ` + instanceColumns + ` FROM {schema}.sagas s WHERE s.ended_at IS NULL AND s.kind <> 'held' AND s.saga <> ALL ($1::text[]) AND $2::text IN ('', s.tenant)
 UNION ALL
 SELECT ` + instanceColumns + ` FROM {schema}.sagas s WHERE s.ended_at IS NOT NULL AND s.saga <> ALL ($1::text[]) AND $2::text IN ('', s.tenant)
    AND ` + flow.OpenAfterEndSQL

@@ -184,13 +184,13 @@ func OtherSagaVersions(ctx context.Context, db pgsql.DB, schema, saga string, ow
 }
 
 // otherVersionsSQL has no index of versions to use. It therefore reads no instance if own has every version up to the
-// newest, and none was withdrawn.
+// newest, and none was withdrawn. A held event has the version 0.
 const otherVersionsSQL = `
 SELECT DISTINCT version FROM (
   SELECT s.version FROM {schema}.sagas s WHERE s.saga = $1 AND s.ended_at IS NULL
   UNION ALL
   SELECT s.version FROM {schema}.sagas s WHERE s.saga = $1 AND s.ended_at IS NOT NULL AND ` + flow.OpenAfterEndSQL + `) unfinished
- WHERE version <> ALL ($2::int[])
+ WHERE version > 0 AND version <> ALL ($2::int[])
    AND NOT EXISTS (SELECT FROM {schema}.saga_names n
                     WHERE n.saga = $1 AND n.newest_by = '' AND n.newest > 0
                       AND n.newest = (SELECT count(*) FROM unnest($2::int[]) v WHERE v <= n.newest))

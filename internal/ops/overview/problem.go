@@ -9,7 +9,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -190,8 +189,7 @@ func (r *Reading) isLastingIncident(f findingstore.Stored) bool {
 // isHarmful reports whether readers get wrong results now or can change the store, work was lost, or a cleaning has failed.
 // Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
-	return f.Incident || f.Code == "view-differs-from-replay" || f.Code == flow.CodeStartDropped ||
-		f.Code == findingstore.SnapshotsNotErased || f.Code == findingstore.CommitsLost
+	return f.Incident || f.Code == "view-differs-from-replay" || f.Code == findingstore.SnapshotsNotErased || f.Code == findingstore.CommitsLost
 }
 
 func (r *Reading) checkFindings() {

@@ -4,6 +4,7 @@ package sagadrops
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -122,11 +123,10 @@ func Findings(ctx context.Context, db pgsql.DB, schema string) ([]finding.Findin
 				"or %d days have passed since it last happened", keep/(24*time.Hour))
 		}
 		f.Accepted = accepted
-		f.Suspicion = cause.IsSuspicion()
 		return f, err
 	})
 	if err != nil && !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		return nil, fmt.Errorf("read the dropped events of sagas: %w", err)
 	}
-	return found, nil
+	return slices.DeleteFunc(found, func(f finding.Finding) bool { return f.Code == "" }), nil
 }

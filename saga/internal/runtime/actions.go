@@ -89,7 +89,9 @@ func (a *action) execute(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (refusal,
 		return a.pause(b), nil
 	case name == flow.ActionResume:
 		return a.resume(b), nil
-	case inst.machine == nil:
+	case inst.IsHeldEvent() && inst.PausedAt == nil:
+		return a.resolveHeld(ctx, tx, b)
+	case inst.machine == nil && !inst.IsHeldEvent():
 		return fmt.Errorf("this process lacks version %d of the definition: deploy that version", inst.Header.Version), nil
 	case inst.PausedAt != nil:
 		return errors.New("it is paused: resume it first"), nil

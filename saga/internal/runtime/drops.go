@@ -65,14 +65,10 @@ func (sg *Saga) reviewDrops(ctx context.Context, tx pgx.Tx) error {
 	return sagadrops.Review(ctx, tx, sg.Store.Schema, sg.name, stored, sg.dropKind)
 }
 
-// dropKind says how this process's definition treats dropped events of a type. A new version may correct a key function,
-// but not a key that has another source.
+// dropKind says how this process's definition treats dropped events of a type. A new version may correct a key function.
 func (sg *Saga) dropKind(cause flow.DropCause, eventType string) sagadrops.Kind {
 	kind := sagadrops.Kind{Cause: cause, Type: eventType, Accepted: sg.accepts(cause.Finding(sg.name, 0))}
 	kind.Routing = fmt.Sprint("version ", sg.newest.Version())
-	if source := sg.routing.KeySources[eventType]; cause.OfStart() && source != flow.KeyFromFunction {
-		kind.Routing = string(source)
-	}
 	return kind
 }
 

@@ -14,7 +14,7 @@ func TestLogOfDropsIsBounded(t *testing.T) {
 	var log dropLog
 	var logged []int64
 	for second := range int64(150) {
-		if count, due := log.add(flow.StartDropped, time.Unix(second, 0)); due {
+		if count, due := log.add(flow.AnswerUnmatched, time.Unix(second, 0)); due {
 			logged = append(logged, count)
 		}
 	}

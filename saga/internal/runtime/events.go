@@ -180,10 +180,14 @@ func (p *eventPlan) Load(b *pgx.Batch) {
 	}
 	p.loadGone(b, len(p.events), func(n int) string { return p.events[n].event.Metadata.Tenant })
 	p.load(b, distinct(append(keys, starts...)), distinct(causes))
-	p.early = earlyEvents{last: map[string]int64{}, added: map[string][]store.Input{}, used: map[string][]int64{}, activeUntil: map[string]int64{}}
+	p.early = newEarlyEvents()
 	if (p.reordered || p.answersMayPrecede()) && len(starts) > 0 {
 		p.Store.LastEarly(b, distinct(starts), p.early.last)
 	}
+}
+
+func newEarlyEvents() earlyEvents {
+	return earlyEvents{last: map[string]int64{}, added: map[string][]store.Input{}, used: map[string][]int64{}, activeUntil: map[string]int64{}}
 }
 
 func distinct(texts []string) []string {
@@ -282,7 +286,7 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 	for n := range routed.routes {
 		rt := &routed.routes[n]
 		if rt.lacksTarget && !p.IsCleaned(routed.event.Position.Ordinal()) {
-			p.drop(flow.TargetMissing, "", rt.Event)
+			p.held = append(p.held, heldStart(rt.EventPart, flow.TargetMissing, ""))
 		}
 		if rt.starts {
 			if seen[store.ID{Key: rt.startKey}.Delivery(routed.event.ID)] {
@@ -302,7 +306,7 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 				continue
 			}
 			if inst.machine != nil && inst.machine != rt.machine {
-				p.noteOtherVersion(routed, rt, inst)
+				p.holdUnreadCancel(routed, rt, inst)
 				continue
 			}
 			in := in
@@ -332,25 +336,24 @@ func (p *eventPlan) predatesRun(routed *routedEvent, inst *instance, seen map[st
 
 // start starts a run. If a run is active, or was active at the event's position, the event goes to the last run instead.
 func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, in input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
+	if p.IsCleaned(routed.event.Position.Ordinal()) {
+		p.counts[Ignored]++
+		return nil
+	}
 	last := p.latest[rt.startKey]
 	if last != nil && p.executed[last.Delivery(routed.event.ID)] {
 		p.freeKey(last)
 	}
-	switch {
-	case last != nil && (!last.freesKey() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]):
+	if last != nil && (!last.freesKey() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]) {
 		own := rt
-		if last.machine != nil && last.machine != rt.machine {
-			if own = routed.routeFor(last.machine); own == nil { // the run's version does not read the event
-				p.drop(flow.StartDropped, last.Key, rt.Event)
-				return nil
-			}
-			in.startsNewer = true
+		if last.machine != nil {
+			own = routed.routeFor(last.machine)
 		}
-		in.ByKey = routed.hasKey(own, last.Key)
+		if own == nil && !p.mustBuffer(last) {
+			return p.ignoreUnread(last, in)
+		}
+		in.ByKey = own != nil && routed.hasKey(own, last.Key)
 		return deliver(last, own, in)
-	case p.IsCleaned(in.Event.Position.Ordinal()):
-		p.counts[Ignored]++
-		return nil
 	}
 	in.Event, in.Payload = rt.Event, rt.Payload
 	if err := p.startRun(ctx, rt.machine, rt.startKey, in); err != nil {

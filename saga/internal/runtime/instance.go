@@ -38,8 +38,6 @@ type input struct {
 	index     int    // within the batch
 	causation string // causation ID of the resulting commands
 
-	startsNewer bool // the event would start a run of a newer version, if the instance did not have its key
-
 	// A reply's message and a timer's payload hold the trace context of their cause. Buffering drops both.
 	message      *eventstore.RecordedEvent
 	timerPayload []byte
@@ -193,8 +191,8 @@ func (t *txn) apply(ctx context.Context, inst *instance, in input) error {
 		if err == nil {
 			inst.keepFailures(in, before, fx)
 		}
-		if err == nil && (flow.IgnoredStart(inst.machine, inst.state, in.Input, fx) || in.startsNewer && fx.Ignored > 0) {
-			t.drop(flow.StartDropCause(inst.machine, fx), inst.Key, in.Event)
+		if err == nil && fx.Ignored > 0 && in.Event != nil {
+			err = t.holdIgnored(inst, in)
 		}
 		return err
 	})

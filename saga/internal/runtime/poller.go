@@ -280,18 +280,18 @@ func (t *txn) applyParts(ctx context.Context, inst *instance, whole input) error
 	return nil
 }
 
-// ignoreUnread skips an event that the instance's version does not read. Such an event was buffered by a process that
-// lacked the version and could not tell.
+// ignoreUnread skips an event that the instance's version does not read. Such an event has the instance's key in another
+// version, or was buffered by a process that lacked the version and could not tell.
 func (t *txn) ignoreUnread(inst *instance, in input) error {
 	if err := t.clearFailure(inst); err != nil {
 		return err
 	}
-	if slices.Contains(t.startKeys(t.newest, in.Event), inst.Key) {
-		t.drop(flow.StartDropped, inst.Key, in.Event)
+	if err := t.holdIgnored(inst, in); err != nil {
+		return err
 	}
 	fx := flow.Effects{Ignored: 1}
 	if !inst.Ended {
-		fx.History = []flow.Entry{{Kind: "ignored", Text: fmt.Sprintf("%s was buffered, but version %d does not read it", in.Event.Type, inst.Header.Version)}}
+		fx.History = []flow.Entry{{Kind: "ignored", Text: fmt.Sprintf("%s has arrived, but version %d does not read it", in.Event.Type, inst.Header.Version)}}
 	}
 	t.record(inst, in, fx)
 	return nil

@@ -39,6 +39,7 @@ type txn struct {
 	changes store.Changes
 	counts  [counters]int64
 	stuck   []stuckChange
+	held    []store.HeldEvent
 	drops   []drop
 	guesses []guess
 	results []flow.StepEnd
@@ -218,6 +219,9 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	}
 	t.refuseFrozen(b)
 	t.Store.Write(b, &t.changes)
+	if err := t.saveHeld(b); err != nil {
+		return err
+	}
 	t.saveDrops(b)
 	t.writeTimers(b)
 	if err := t.enqueue(pgsql.OfferBatch(ctx, tx, b), tx); err != nil {

@@ -115,32 +115,13 @@ func (p *eventPlan) hasInstance(routed *routedEvent) bool {
 
 // noteMissingInstance reports a request to cancel whose key has no instance.
 func (p *eventPlan) noteMissingInstance(routed *routedEvent, rt *route, key string) {
-	if p.hasInstance(routed) {
-		return
-	}
-	p.noteLostRequest(rt, key,
-		"saga: an event of CancelOn has no instance, which has not started or was removed after KeepEnded: check its key, and answer the request manually")
-}
-
-// noteOtherVersion reports a request to cancel an instance whose own version does not receive the event.
-func (p *eventPlan) noteOtherVersion(routed *routedEvent, rt *route, inst *instance) {
-	own := routed.routeFor(inst.machine)
-	if own != nil && slices.Contains(own.keys, inst.Key) || inst.Header.State == flow.Compensating || inst.Header.State == flow.Compensated {
-		return
-	}
-	p.noteLostRequest(rt, inst.Key,
-		"saga: an event of CancelOn is for an instance whose version lacks it: cancel the instance with daybook saga cancel, or answer the request manually")
-}
-
-// noteLostRequest reports the route's event if it is a request to cancel.
-func (p *eventPlan) noteLostRequest(rt *route, key, message string) {
-	c, ok := rt.machine.(flow.Canceller)
 	noted := func(u unmatchedEvent) bool { return u.event.ID == rt.Event.ID && u.key == key } // for another version
-	if !ok || !c.Cancels(rt.Event.Type) || slices.ContainsFunc(p.unmatched, noted) {
+	if !rt.cancels(key) || p.hasInstance(routed) || slices.ContainsFunc(p.unmatched, noted) {
 		return
 	}
 	p.counts[Unmatched]++
-	p.unmatched = append(p.unmatched, unmatchedEvent{rt.Event, key, message})
+	p.unmatched = append(p.unmatched, unmatchedEvent{rt.Event, key,
+		"saga: an event of CancelOn has no instance, which has not started or was removed after KeepEnded: check its key, and answer the request manually"})
 }
 
 // logUnmatched logs the unmatched events of a committed batch.

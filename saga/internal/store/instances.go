@@ -41,14 +41,18 @@ type Row struct {
 }
 
 // Lock locks and reads the latest run of each key, the sender of each command, and the runs in ids. It locks them in
-// order of key and run, which avoids deadlocks. Only the owner of the events consumer creates runs, so for that owner
-// the latest run is still the latest after waiting for a lock.
+// order of key and run, which avoids deadlocks. Only the owner of the events consumer and the holder of
+// [Store.LockStarts] create runs, so for them the latest run is still the latest after waiting for a lock.
 func (s Store) Lock(b *pgx.Batch, keys, commands []string, ids []ID, found func(Row)) {
 	idKeys, runs := make([]string, len(ids)), make([]int, len(ids))
 	for i, id := range ids {
 		idKeys[i], runs[i] = id.Key, id.Run
 	}
-	b.Queue(IndexPlans)
+	if len(keys) > 0 {
+		b.Queue(IndexPlans+", pg_advisory_xact_lock_shared($1)", s.startsLock())
+	} else {
+		b.Queue(IndexPlans)
+	}
 	b.Queue(s.sql(lockSQL), s.Saga, keys, commands, idKeys, runs).Query(func(rows pgx.Rows) error {
 		var r Row
 		var stuckSince pgtype.Timestamptz

@@ -126,6 +126,8 @@ const (
 	InputEvent    = "event"
 	InputLate     = "late"     // an early event that has reached another run, usually an ended one of its key
 	InputPersonal = "personal" // an early event whose key derives from a personal value
+	InputStart    = "start"    // a start event that is held for an operator
+	InputCancel   = "cancel"   // a request to cancel that is held for an operator
 	InputReply    = "reply"
 	InputTimer    = "timer"
 )

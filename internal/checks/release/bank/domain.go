@@ -67,7 +67,7 @@ var balances = projection.View[string, account]{
 // transfer debits the sender, waits for approval and credits the recipient.
 var transfer = saga.Define(saga.Process[requested]{
 	Name: "transfer", Version: 1, Events: events,
-	Start: saga.StartOn(func(e saga.Event[requested]) requested { return e.Payload }),
+	Start: saga.StartOn(func(e saga.Event[requested]) requested { return e.Payload }).HoldSecond(),
 	Steps: []saga.Step[requested]{
 		{
 			Name: "debit",
@@ -84,4 +84,4 @@ var transfer = saga.Define(saga.Process[requested]{
 
 // fee charges the sender an hour after the request.
 var fee = saga.After("fee", time.Hour, events,
-	saga.When(func(e saga.Event[requested]) (string, post) { return e.Payload.From, post{-1} }), saga.Unless())
+	saga.When(func(e saga.Event[requested]) (string, post) { return e.Payload.From, post{-1} }), saga.Unless(), saga.HoldSecond())

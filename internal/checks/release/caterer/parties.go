@@ -94,7 +94,7 @@ func (c *caterer) registerParties() {
 		{Name: "plate", Do: c.step("plate"), Undo: c.step("clear")},
 	}
 	c.app.Sagas(saga.Define(saga.Process[party]{
-		Name: "party", Version: 1, Events: bookingEvents, Start: saga.StartOn(startParty), CancelOn: inStream[calledOff](),
+		Name: "party", Version: 1, Events: bookingEvents, Start: saga.StartOn(startParty).HoldSecond(), CancelOn: inStream[calledOff](),
 		Steps: []saga.Step[party]{
 			{Name: "course", Each: party.courseNames, Do: saga.Child(coursesOf, prepare), Optional: true, OnItemRefusal: party.without},
 			{Name: "confirmation", Do: saga.Wait[party](), Succeeded: inStream[confirmed](), DeadlineAt: party.deadline, NothingToUndo: "only waits"},

@@ -41,7 +41,7 @@ func (c *courier) register() {
 	c.parcels = daybook.Aggregate(c.app, aggregate.Define("parcel", func(n int, _ any) int { return n + 1 }, events))
 	c.app.Sagas(saga.FromBeginning(saga.Define(saga.Process[mail]{
 		Name: "delivery", Version: 1, Events: events,
-		Start: saga.StartOn(func(e saga.Event[posted]) mail { return mail{Target: e.Stream.ID} }),
+		Start: saga.StartOn(func(e saga.Event[posted]) mail { return mail{Target: e.Stream.ID} }).HoldSecond(),
 		Steps: []saga.Step[mail]{
 			{Name: "book", Do: c.step("book"), Undo: c.step("unbook")},
 			{Name: "ship", Do: c.step("ship"), Pivot: true},

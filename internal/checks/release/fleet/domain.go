@@ -64,7 +64,7 @@ func (f *fleet) register(app *daybook.App) {
 	app.Project(revenue)
 	app.Sagas(saga.Define(saga.Process[pickup]{
 		Name: "pickup", Version: 1, Events: events,
-		Start: saga.StartOn(func(e saga.Event[booked]) pickup { return pickup{Rental: e.Stream.ID} }),
+		Start: saga.StartOn(func(e saga.Event[booked]) pickup { return pickup{Rental: e.Stream.ID} }).HoldSecond(),
 		Steps: []saga.Step[pickup]{
 			{Name: "charge", NothingToUndo: "the test refuses no step", Do: saga.Call(f.charge, func(p pickup, receipt string) pickup {
 				return pickup{p.Rental, receipt}

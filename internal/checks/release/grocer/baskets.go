@@ -79,7 +79,7 @@ func (g *grocer) registerBaskets() {
 	daybook.Command(g.app, "order.respond", orders, respond.decide)
 	g.app.Sagas(saga.Define(saga.Process[basket]{
 		Name: "basket", Version: 1, Events: orderEvents,
-		Start:         saga.StartOn(func(e saga.Event[placed]) basket { return basket{ID: e.Stream.ID, Items: e.Payload.Items} }),
+		Start:         saga.StartOn(func(e saga.Event[placed]) basket { return basket{ID: e.Stream.ID, Items: e.Payload.Items} }).HoldSecond(),
 		CancelOn:      inStream[withdrawn](),
 		CancelRefused: g.step("too-late"),
 		Steps: []saga.Step[basket]{

@@ -93,7 +93,7 @@ type checkoutState struct{ Order string }
 // checkout pays an order, and then waits for its shipment.
 var checkout = saga.Define(saga.Process[checkoutState]{
 	Name: "checkout", Version: 1, Events: events,
-	Start: saga.StartOn(func(e saga.Event[placed]) checkoutState { return checkoutState{e.Stream.ID} }),
+	Start: saga.StartOn(func(e saga.Event[placed]) checkoutState { return checkoutState{e.Stream.ID} }).HoldSecond(),
 	Steps: []saga.Step[checkoutState]{{
 		Name: "pay", Do: saga.Send(func(s checkoutState) (string, pay) { return s.Order, pay{} }),
 		Undo: saga.Send(func(s checkoutState) (string, pay) { return s.Order, pay{} }), Deadline: time.Hour,

@@ -95,7 +95,7 @@ func (t *teller) register() {
 		Start: saga.StartOn(func(e saga.Event[opened]) welcome {
 			t.hold("saga/" + e.Stream.ID)
 			return welcome{e.Stream.ID}
-		}),
+		}).HoldSecond(),
 		Steps: []saga.Step[welcome]{
 			{Name: "greet", NothingToUndo: "it only greets", Do: saga.Call(func(_ context.Context, w welcome, _ saga.Invocation) (struct{}, error) {
 				t.hold("call/" + w.Account)
@@ -105,7 +105,7 @@ func (t *teller) register() {
 		},
 	})))
 	t.app.Sagas(saga.FromBeginning(saga.After("interest", time.Hour, events,
-		saga.When(func(e saga.Event[opened]) (string, deposit) { return e.Stream.ID, deposit{e.Stream.ID, 10_000} }), saga.Unless())))
+		saga.When(func(e saga.Event[opened]) (string, deposit) { return e.Stream.ID, deposit{e.Stream.ID, 10_000} }), saga.Unless(), saga.HoldSecond())))
 	t.app.Schedule(schedule.Job{Name: "fees", Cron: "* * * * * *", Run: func(ctx context.Context, _ schedule.Firing) error {
 		t.hold("job")
 		_, err := t.app.Send(ctx, "fees", open{})
