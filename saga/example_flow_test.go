@@ -29,7 +29,10 @@ func ExampleFlow() {
 		Start: saga.StartOn(func(e saga.Event[JourneyPlanned]) Search { return Search{Traveller: e.Payload.Traveller} }),
 		Reactions: []saga.Reaction[Search]{
 			saga.React(func(s Search, _ saga.Event[JourneyPlanned], fx *saga.Effects) Search { return ask(s, fx) }),
-			saga.React(func(s Search, _ saga.Event[PlaneFull], fx *saga.Effects) Search { return ask(s, fx) }),
+			saga.React(func(s Search, _ saga.Event[PlaneFull], fx *saga.Effects) Search {
+				fx.NothingToUndo("ask")
+				return ask(s, fx)
+			}),
 			saga.React(func(s Search, _ saga.Event[SeatReserved], fx *saga.Effects) Search { fx.Complete(); return s }),
 			saga.ReactTimer("timeout", func(s Search, fx *saga.Effects) Search {
 				fx.Undo("ask", airlines[s.Asked-1], ReleaseSeat{})

@@ -27,6 +27,9 @@ type Flow[S any] struct {
 	Start   Start[S]
 	// Reactions handle the inputs. Several reactions to the same input are called in order.
 	Reactions []Reaction[S]
+	// Notifications names the commands and calls that need no undo, such as a mail or a query. Any other must be undone
+	// before [Effects.Compensated], or the instance is stuck. An empty list declares that there are none.
+	Notifications []string
 	// StateUpcasters migrates the stored state, as in a [Process].
 	StateUpcasters []eventstore.TypeOption
 }
@@ -69,18 +72,21 @@ type reactionInput struct {
 
 // Reply is the result of a command that a [Flow] has sent.
 type Reply struct {
-	// Name is the name that was passed to Effects.Send or Effects.Undo.
+	// Name is the name that was passed to Effects.Send or Effects.Undo, without its item.
 	Name string
+	// Item is the command's [Item], or "" if it has none.
+	Item string
 	// Undo is true if this is the result of an undo.
 	Undo bool
-	// Attempt numbers the commands of that name, from 1. Undos are numbered separately.
+	// Attempt numbers the commands of that name, from 1, whatever their items. Undos are numbered separately.
 	Attempt int
 	// Late is true if the flow was no longer waiting for this result: it has since replaced or undone the command, or
 	// the command already had a result, possibly from an operator. A late reply says nothing about the latest command
 	// of that name.
 	//
 	// A late success has taken effect in addition to its replacement. Unless its undo was already sent, the reaction
-	// must compensate it. Use a command of another name, because Effects.Undo refers to the latest command.
+	// must compensate it. Use a command of another name, because Effects.Undo refers to the latest command, and then
+	// call Effects.NothingToUndo.
 	Late bool
 	// State is [ReplyDone], [ReplyRefused], [ReplyExpired] or [ReplyFailed].
 	State        ReplyState
@@ -151,7 +157,7 @@ func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
 // Reply.Late set. Its failure needs no handling, and is only noted in the history. The results of undos are always
 // passed to f. The results of a [ReactCall] are not, except the success of its undo.
 //
-// If an undo does not succeed and f records no effect, the instance is stuck.
+// If an undo does not succeed, the instance is stuck, unless f sends another or calls [Effects.NothingToUndo].
 func ReactReply[S any](f func(S, Reply, *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: replyReaction}
 	if f != nil {
@@ -177,9 +183,10 @@ func ReactCancel[S any](f func(S, *Effects) S) Reaction[S] {
 // malformed name, a timer without a [ReactTimer] and a payload that the bus does not know.
 type Effects struct {
 	*recorder
-	m   *flowMachine
-	err error
-	end flow.State
+	m    *flowMachine
+	item string
+	err  error
+	end  flow.State
 }
 
 // Now returns the time of the reaction, in UTC. Use it instead of time.Now.
@@ -189,27 +196,27 @@ func (fx *Effects) Now() time.Time { return fx.now }
 // instance did.
 func (fx *Effects) Command() string { return stepBase(fx.in.Origin.Step) }
 
+// Item returns the [Item] of the command or call that caused the current event or result, or "" if it has none.
+func (fx *Effects) Item() string { return fx.item }
+
 // Send sends a command to the target to. The name identifies the command within the instance, and follows the rules for
-// step names. Using a name again sends a new command with a new ID. To avoid sending a command twice, record it in the
-// state.
+// step names. Using a name again sends a new command with a new ID.
 //
-// One reaction may use a name for several commands. The flow awaits each, and [Reply.Attempt] tells their results apart.
-// A later reaction that uses the name replaces its command: if there are several, only one with the same target.
-// If two of their replies lead to an equal command, both are sent, and the suspicion saga-command-repeated reports it.
+// A name has one open command: the flow must have heard its result or one of its events, or have undone it, before it
+// uses the name again. Otherwise the effect is invalid. To have several commands open, give each an [Item].
 func (fx *Effects) Send(name, to string, payload any) {
+	name, item := fx.splitName(name)
 	if fx.m.calls[name] != nil {
 		fx.fail(fmt.Errorf("saga: %s: command %q: a ReactCall has that name: use Effects.Call, or another name", fx.i.Ref, name))
 		return
 	}
-	if fx.ensureStep(name) == nil {
+	if fx.ensureStep(name) == nil || !fx.makeRoomForSend(name, item, to) {
 		return
 	}
-	fx.makeRoomForSend(name, to)
 	s := fx.i.Step(name)
-	s.Call = false // the name may have been that of a call
-	s.Answered = false
-	s.Intent++
-	s.State, s.SentAt, s.BeganAt, s.EndedAt, s.Carried, s.Text = flow.Waiting, fx.now, fx.now, time.Time{}, false, ""
+	*s = flow.Step{
+		Name: name, Item: item, State: flow.Waiting, Intent: s.Intent + 1, UndoIntent: s.UndoIntent, Undoes: s.Undoes, BeganAt: fx.now, SentAt: fx.now,
+	}
 	fx.clearStuck(name)
 	sent, err := fx.addCommand(flow.Command{Step: name, Direction: flow.Do, Intent: s.Intent}, to, payload)
 	if err != nil {
@@ -220,24 +227,24 @@ func (fx *Effects) Send(name, to string, payload any) {
 	fx.note("sent", name, sent)
 }
 
-// Undo sends a command that compensates the latest command of that name. Its handler finds the ID of that command in
-// bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
+// Undo sends a command that compensates the latest command of that name and [Item]. Its handler finds the ID of that
+// command in bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
 //
-// If the name has several commands, call Undo for each. It reverses the one with the target to that is neither refused
-// nor undone. If several fit, it takes the likeliest and reports the suspicion saga-effect-left: give such commands
-// names of their own.
+// A command has one undo. A second is an invalid effect, unless the first has failed, or the reaction is to a late
+// result or event of the command.
 func (fx *Effects) Undo(name, to string, payload any) {
-	s := fx.i.Step(name)
-	if s != nil && s.Call {
+	name, item := fx.splitName(name)
+	if s := fx.i.Step(name); s != nil && s.Call {
 		fx.fail(fmt.Errorf("saga: %s: undo %q: it is a call: use Effects.UndoCall", fx.i.Ref, name))
 		return
 	}
-	if s == nil || s.Intent == 0 {
-		fx.fail(fmt.Errorf("saga: %s: undo %q: no such command was sent", fx.i.Ref, name))
+	command, err := fx.commandToUndo(name, item, to)
+	if err != nil {
+		fx.fail(fmt.Errorf("saga: %s: undo %q: %w", fx.i.Ref, Item(name, item), err))
 		return
 	}
-	undoes := fx.makeRoomForUndo(name, to)
-	s = fx.i.Step(name)
+	undoes := command.Intent
+	s := fx.makeRoomForUndo(command)
 	s.UndoIntent++
 	s.State = flow.Undoing
 	s.SentAt = fx.now
@@ -286,31 +293,35 @@ func (fx *Effects) Cancel(name string) {
 // The commands and calls of this reaction still run, and so do all undos. If one of them fails, the instance is reopened as
 // stuck, until an operator retries or answers the command. A command of an earlier reaction is closed: it does not run
 // unless it has already begun. If such a call returns a result that the flow can no longer react to, the instance is
-// reopened too. So is one that is stuck at an unusable result, or at a failed undo that no reaction has seen.
+// reopened too. So is one that is stuck at an unusable result, or at a failed undo.
 //
-// Commands that one reaction has sent under one name are not closed. They count as commands of this reaction.
+// Commands with an [Item] are not closed. They count as commands of this reaction.
 func (fx *Effects) Complete() { fx.end = flow.Completed }
 
 // Compensated ends the instance as compensated, and is otherwise like [Effects.Complete]. Call it when all of the
-// instance's work has been undone, or with the last undos. It closes commands that share a name too, unless it
-// reacts to the success or an event of one of them.
+// instance's work has been undone, or with the last undos. It closes commands with an [Item] too, unless they are
+// notifications.
 //
-// Await or undo every command first. If one turns out to have run, and the reactions have an undo for it, the instance is
-// reopened as stuck. Without such an undo, the finding saga-effect-left reports it.
+// If a command or call of an earlier reaction has no undo, and has run or may have, the instance is reopened as stuck.
+// That includes one whose result comes later. Exempt are [Flow.Notifications], and the commands for which a reaction has
+// called [Effects.NothingToUndo].
 func (fx *Effects) Compensated() { fx.end = flow.Compensated }
 
 // Stuck reports that the instance needs an operator, with the given reason. It stays stuck until it sends a command of
-// that name again, an operator answers that name, or it ends. Among several commands of that name, the report
-// belongs to the one that the reaction is about, or else to the latest.
+// that name again, an operator answers that name, or it ends. If the name has several commands, and names no [Item], the
+// report belongs to the one that the reaction is about, or else to the latest.
 func (fx *Effects) Stuck(name, reason string) {
-	if fx.ensureStep(name) == nil {
+	name, item := fx.splitName(name)
+	s := fx.ensureStep(name)
+	if s == nil {
 		return
 	}
-	if o := fx.in.Origin; flow.CommandName(o.Step) == name {
-		s := fx.i.Step(flow.StepOf(fx.i.Steps, name, o.Direction, o.Intent))
-		name = cmp.Or(undoOf(fx.i, s), s).Name
+	if o := fx.in.Origin; item != "" {
+		s = cmp.Or(fx.i.Step(flow.StepOfItem(fx.i.Steps, Item(name, item))), s)
+	} else if flow.CommandName(o.Step) == name {
+		s = fx.i.Step(flow.StepOf(fx.i.Steps, name, o.Direction, o.Intent))
 	}
-	fx.markStuck(name, flow.DeadLetter, reason)
+	fx.markStuck(cmp.Or(undoOf(fx.i, s), s).Name, flow.DeadLetter, reason)
 }
 
 // ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the

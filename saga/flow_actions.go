@@ -2,7 +2,9 @@ package saga
 
 import (
 	"cmp"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
@@ -32,9 +34,11 @@ func (m *flowMachine) onAction(fx *Effects) error {
 		return fx.run(m.cancels, reactionInput{})
 	}
 	s := stepToResolve(fx.i, cmp.Or(a.Step, fx.i.Stuck.Step))
-	switch {
-	case s == nil:
+	if s == nil {
 		return fx.actionError(a.Step, "no such command was sent", "name a command that the instance has sent")
+	}
+	fx.item = s.Item
+	switch {
 	case a.Name == flow.ActionRetry:
 		return fx.retry(s)
 	case flowEnded(fx.i) && (a.Name == flow.ActionAnswer || a.Name == flow.ActionMark):
@@ -139,7 +143,8 @@ func (m *flowMachine) answerWithEvent(fx *Effects, step string) error {
 	reactions := m.byCause[a.Event.Type]
 	payload, err := m.Decode(*a.Event)
 	if err != nil || len(reactions) == 0 {
-		return fx.actionError(step, "the flow has no React for the event, or cannot decode it", "pass a valid event of a type that has a React")
+		return fx.actionError(step, "the flow has no React for the event, or cannot decode it",
+			"pass no event, or a valid one of its answers: "+cmp.Or(strings.Join(slices.Sorted(maps.Keys(m.byCause)), ", "), "none"))
 	}
 	fx.noteAction(step, "answered by "+a.Event.Type)
 	return fx.run(reactions, reactionInput{event: a.Event, payload: payload})

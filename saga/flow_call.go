@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -58,30 +59,48 @@ func (r Reaction[S]) WithUndo(undo Command[S]) Reaction[S] {
 // Call calls the function of the [ReactCall] of that name, with the state that the reaction returns. Each Call has a new
 // [Invocation.Key], which all its attempts keep.
 //
-// A Call does not replace an earlier one that is still unresolved. Both run, in no particular order, and operators know
-// the later one as "name:2", "name:3" and so on. More than [MaxItems] unresolved calls of a name are an invalid effect.
+// A name has one open call, as it has one open command. To have several, give each an [Item], which the function finds in
+// [Invocation.Item]. More than [MaxItems] unresolved calls of a name are an invalid effect.
 func (fx *Effects) Call(name string) {
+	name, item := fx.splitName(name)
 	call := fx.m.calls[name]
 	if call == nil {
 		fx.fail(fmt.Errorf("saga: %s: call %q: nothing declares it: add a ReactCall", fx.i.Ref, name))
 		return
 	}
-	s := fx.freeStep(name, call)
+	place := 1
+	for n := range fx.i.Steps {
+		s := &fx.i.Steps[n]
+		if !s.Call || stepBase(s.Name) != name {
+			continue
+		}
+		if s.Item == item && (s.State == flow.Waiting || s.State == flow.RetryLater) {
+			fx.failOpen(s)
+			return
+		}
+		s.Replaced = s.Replaced || s.Item == item
+		place = max(place, s.Place+1)
+	}
+	s := fx.freeStep(name, item, call)
 	if s == nil {
 		fx.fail(fmt.Errorf("saga: %s: call %q: %d earlier calls are unresolved: retry or answer them", fx.i.Ref, name, MaxItems))
 		return
 	}
-	s.Place = fx.placeOfCall(name)
+	fx.rememberEffect(s)
+	s.Item = item
+	s.Place = place
+	s.Replaced = false
 	fx.startCall(s, call)
 }
 
-// UndoCall compensates the latest [Effects.Call] of that name, with the function of [Reaction.WithUndo]. If that call has
-// not begun, it never will, and the flow does not react to its result. A call that was refused or already has an undo
-// is left alone. If one reaction has made several calls of that name, each UndoCall compensates another of them.
+// UndoCall compensates the latest [Effects.Call] of that name and [Item], with the function of [Reaction.WithUndo]. If
+// that call has not begun, it never will, and the flow does not react to its result. A call that was refused or already
+// has an undo is left alone.
 //
 // The success of the undo is passed to [ReactReply]. Its failure makes the instance stuck.
 func (fx *Effects) UndoCall(name string) {
-	call, s := fx.m.calls[name], fx.latestCall(name)
+	name, item := fx.splitName(name)
+	call, s := fx.m.calls[name], cmp.Or(fx.latestCall(name, item), fx.latestCall(name, "")) // the calls of release 0.7 have no items
 	switch {
 	case call == nil || call.undo == nil:
 		fx.fail(fmt.Errorf("saga: %s: undo call %q: it has no undo: declare one with ReactCall and WithUndo", fx.i.Ref, name))
@@ -168,43 +187,34 @@ func wasRefused(s *flow.Step) bool {
 }
 
 // freeStep returns the step for a new call, or nil if there are too many. The steps of resolved calls are used again, so
-// that the progress of a flow does not grow with its age.
-func (fx *Effects) freeStep(name string, call *flowCall) *flow.Step {
+// that the progress of a flow does not grow with its age. That of another item comes last, because it can still be undone.
+func (fx *Effects) freeStep(name, item string, call *flowCall) (oldest *flow.Step) {
 	step := name
 	for n := 2; n <= MaxItems+1; n++ {
 		s := fx.i.Step(step)
-		switch {
-		case s == nil:
+		if s == nil {
 			fx.i.Steps = append(fx.i.Steps, flow.Step{Name: step})
 			return fx.i.Step(step)
-		case s.Intent == 0, s.State == flow.Done, s.State == flow.Undone:
+		}
+		resolved := s.State == flow.Done || s.State == flow.Undone ||
+			s.State == flow.Refused && !isStuck(fx.i, s) || wasRefused(s) && len(call.refused) > 0
+		switch {
+		case s.Intent == 0, resolved && s.Item == item:
 			return s
-		case s.State == flow.Refused && !isStuck(fx.i, s), wasRefused(s) && len(call.refused) > 0:
-			return s
+		case resolved && (oldest == nil || s.Place < oldest.Place):
+			oldest = s
 		}
 		step = flow.ItemStep(name, strconv.Itoa(n))
 	}
-	return nil
+	return oldest
 }
 
-// placeOfCall returns the rank of a new call among those of its name. The calls of one reaction have the same.
-func (fx *Effects) placeOfCall(name string) int {
-	latest := fx.latestCall(name)
-	switch {
-	case latest == nil:
-		return 1
-	case slices.ContainsFunc(fx.fx.Commands, func(c flow.Command) bool { return c.Direction == flow.Do && stepBase(c.Step) == name }):
-		return latest.Place
-	}
-	return latest.Place + 1
-}
-
-// latestCall returns the step of the latest call of a name, or nil. Among the calls of one reaction, it prefers those
-// that are left to undo.
-func (fx *Effects) latestCall(name string) (latest *flow.Step) {
+// latestCall returns the step of the latest call of a name and item, or nil. Release 0.7 gave the calls of one reaction
+// the same place. Among those, it prefers the ones that are left to undo.
+func (fx *Effects) latestCall(name, item string) (latest *flow.Step) {
 	for n := range fx.i.Steps {
 		switch s := &fx.i.Steps[n]; {
-		case !s.Call || stepBase(s.Name) != name:
+		case !s.Call || stepBase(s.Name) != name || s.Item != item:
 		case latest == nil, s.Place > latest.Place, s.Place == latest.Place && callNeedsUndo(s):
 			latest = s
 		}
@@ -218,7 +228,7 @@ func callNeedsUndo(s *flow.Step) bool { return !wasRefused(s) && !followsUndo(s)
 func (fx *Effects) startCall(s *flow.Step, call *flowCall) {
 	*s = flow.Step{
 		Name: s.Name, State: flow.Waiting, Intent: s.Intent + 1, UndoIntent: s.UndoIntent, Undoes: s.Undoes, Place: s.Place,
-		Outlives: s.Outlives, Call: true, LacksResult: len(call.returned) > 0, BeganAt: fx.now, SentAt: fx.now,
+		Item: s.Item, Replaced: s.Replaced, Outlives: s.Outlives, Call: true, LacksResult: len(call.returned) > 0, BeganAt: fx.now, SentAt: fx.now,
 	}
 	fx.clearStuck(s.Name)
 	fx.deferCall("sent", call.do, nil, s.Intent, flow.Command{Step: s.Name, Direction: flow.Do, Intent: s.Intent, Retry: call.retry.remaining(0)})
@@ -261,7 +271,7 @@ func (fx *Effects) prepareCalls() error {
 		if d.state == nil {
 			d.state = fx.i.Data
 		}
-		sent, err := fx.prepareCall(c, d.plan, d.state, d.keyIntent, "")
+		sent, err := fx.prepareCall(c, d.plan, d.state, d.keyIntent, fx.i.Step(c.Step).Item)
 		if err != nil {
 			return err
 		}

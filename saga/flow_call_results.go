@@ -130,7 +130,7 @@ func (m *flowMachine) onUndoCallReply(fx *Effects, s *flow.Step, o flow.Origin, 
 		if flowEnded(fx.i) {
 			return nil
 		}
-		return fx.run(m.replies, reactionInput{reply: Reply{Name: stepBase(s.Name), Undo: true, Attempt: o.Intent, State: r.State}})
+		return fx.run(m.replies, reactionInput{reply: Reply{Name: stepBase(s.Name), Item: s.Item, Undo: true, Attempt: o.Intent, State: r.State}})
 	}
 	s.UndoAttempts += fx.attemptsUsed()
 	fx.note("failed", s.Name, flow.UndoPrefix+text)

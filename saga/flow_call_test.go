@@ -106,7 +106,8 @@ func TestFlowUndoesACall(t *testing.T) {
 		WhenReply("read", saga.ReplyFailed).ThenStuck("compensation_failed").
 		WhenOperator(sagatest.Retry, "read").ThenSends(readUndo).WhenOperator(sagatest.Mark, "read").ThenRunning()
 	called(t, undo, reading().OnRefusal(meter.refused)).WhenCallReturns("read", nil, errNoMeter).When(meterPaid).ThenNothing()
-	called(t, undo, reading()).After(time.Hour).ThenSends(sagatest.Call("read:2")).When(meterPaid).ThenSends(sagatest.Call("read:2.undo"))
+	called(t, undo, reading()).WhenCallReturns("read", nil, errMeterDown).
+		After(time.Hour).ThenSends(sagatest.Call("read:2")).When(meterPaid).ThenSends(sagatest.Call("read:2.undo"))
 }
 
 func TestFlowEndsWithCalls(t *testing.T) {

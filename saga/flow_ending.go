@@ -2,7 +2,6 @@ package saga
 
 import (
 	"slices"
-	"strconv"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
@@ -43,9 +42,6 @@ func (fx *Effects) endInstance() {
 	fx.i.State = fx.end
 	fx.cancelAllTimers()
 	fx.keepOwnCommands()
-	if fx.end == flow.Compensated {
-		fx.markUnheard()
-	}
 	fx.keepSiblingsOpen()
 	for n := range fx.i.Steps {
 		s := &fx.i.Steps[n]
@@ -55,6 +51,10 @@ func (fx *Effects) endInstance() {
 		switch s.State {
 		case flow.UndoLater: // its timer is cancelled
 			fx.runAgain(s)
+		case flow.UndoFailed:
+			if !isStuck(fx.i, s) && !fx.endedByHand() { // release 0.7 let a flow go on
+				fx.markStuck(s.Name, flow.CompensationFailed, s.Text)
+			}
 		case flow.RetryLater:
 			s.State = flow.Skipped
 			fx.note("ignored", s.Name, "the ending stops its retries, and its outcome stays unknown: "+s.Sent)
@@ -68,69 +68,35 @@ func (fx *Effects) endInstance() {
 		}
 	}
 	fx.note(string(fx.end), "", "")
+	if fx.end == flow.Compensated {
+		for n := range len(fx.i.Steps) {
+			fx.holdEffect(fx.i.Steps[n].Name)
+		}
+	}
 }
 
-// endStuckStep ends the report of a stuck step, unless it has a known effect that no reaction has seen. An operator who
-// cancels the instance has seen it.
+// endStuckStep ends the report of a stuck step, unless its undo has failed, or it has a known effect that no reaction has
+// seen. An operator who cancels the instance has seen it.
 func (fx *Effects) endStuckStep(s *flow.Step) {
 	unseen := fx.in.Action == nil || fx.in.Action.Name != flow.ActionCancel
 	state, code, _ := flow.RefusalOf(s.Text)
 	switch {
 	case unseen && s.State == flow.Refused && s.Outlives: // see [Effects.keepSiblingsOpen]
-	case unseen && s.State == flow.UndoFailed && (s.Call || len(fx.m.replies) == 0):
+	case s.State == flow.UndoFailed && !fx.endedByHand():
 	case unseen && s.Call && s.State == flow.Refused && state == flow.ReplyFailed && code == resultLost:
 		fx.markReturned(s, "the call returned")
 		fx.reportMissedResult(s, "the call succeeded with an unusable result before the flow ended")
 	default:
 		fx.clearStuck(s.Name)
 		fx.note("ignored", s.Name, "it was stuck when the instance ended")
-		if unseen && s.State == flow.UndoFailed {
-			fx.suspectEffect(s.Name, "the flow ended after its undo had failed")
-		}
 	}
 }
 
-// keepOwnCommands makes the instance await each command of the ending reaction. A step awaits only the latest command
-// of its name, so the others get steps of their own, such as "release:2".
+// keepOwnCommands makes the instance await each command of the ending reaction, unless that has also undone it.
 func (fx *Effects) keepOwnCommands() {
-	for n := range fx.fx.Commands {
-		c := &fx.fx.Commands[n]
-		s := fx.i.Step(c.Step)
-		switch step := flow.StepOf(fx.i.Steps, c.Step, c.Direction, c.Intent); {
-		case slices.Contains(fx.fx.Closed, c.ID): // the reaction has undone it
-		case step != c.Step:
-			fx.forget(step)
-			fx.detach(c)
-		case c.Direction == flow.Do && c.Intent == s.Intent:
-			s.Outlives = true
-		case c.Direction == flow.Undo && c.Intent == s.UndoIntent && s.State == flow.Undoing:
-		default:
-			fx.detach(c)
-		}
-	}
-}
-
-// detach makes a new command the only one of a new step.
-func (fx *Effects) detach(c *flow.Command) {
-	s := flow.Step{
-		Name: fx.unusedName(c.Step), State: flow.Waiting, Intent: 1, Outlives: true, BeganAt: fx.now, SentAt: fx.now,
-		Sent: describeCommand(payloadName(c.Payload), c.Target),
-	}
-	if c.Direction == flow.Undo {
-		s.State = flow.Undoing
-		s.UndoIntent = 1
-	}
-	fx.i.Steps = append(fx.i.Steps, s)
-	c.Step = s.Name
-	c.Intent = 1
-	c.ID = flow.CommandID(fx.i.Ref, c.Step, c.Direction, c.Intent)
-}
-
-// unusedName returns the first of "name:2", "name:3" and so on that no step has.
-func (fx *Effects) unusedName(name string) string {
-	for n := 2; ; n++ {
-		if numbered := name + ":" + strconv.Itoa(n); fx.i.Step(numbered) == nil {
-			return numbered
+	for _, c := range fx.fx.Commands {
+		if c.Direction == flow.Do && !slices.Contains(fx.fx.Closed, c.ID) {
+			fx.i.Step(flow.StepOf(fx.i.Steps, c.Step, c.Direction, c.Intent)).Outlives = true
 		}
 	}
 }
@@ -172,6 +138,7 @@ func (fx *Effects) resolveAfterEnd(s *flow.Step) error {
 		s.State = flow.Done
 	}
 	s.Marked = true
+	s.Settled = true
 	s.EndedAt = fx.now
 	s.Outlives = false
 	fx.cancelRetries(s)

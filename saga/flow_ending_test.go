@@ -55,21 +55,20 @@ func TestFlowEndingKeepsItsOwnCommands(t *testing.T) {
 	undone().WhenOperator(sagatest.Mark, "ask").ThenCompensated()
 }
 
-func TestFlowEndingAwaitsEachCommandOfOneName(t *testing.T) {
+func TestFlowEndingAwaitsEachItem(t *testing.T) {
 	t.Parallel()
 	askedCarrier(t, endingFlow(func(fx *saga.Effects) {
-		for _, to := range []string{"ada", "bob"} {
-			fx.Send("tell", to, tell{})
-			fx.Undo("ask", to, releaseStock{})
-		}
+		fx.Send(saga.Item("tell", "ada"), "ada", tell{})
+		fx.Undo("ask", "812", releaseStock{})
+		fx.Send(saga.Item("tell", "bob"), "bob", tell{})
 		fx.Complete()
-	})).When(paymentTaken{Order: "812"}).ThenSends(tell{}, releaseStock{}, tell{}, releaseStock{}).
-		WhenReply("tell", saga.ReplyDone).WhenReply("ask", saga.ReplyDone).ThenCompleted().
-		WhenReply("tell:2", saga.ReplyFailed).WhenReply("ask:2", saga.ReplyFailed).ThenStuck("dead_letter").
-		WhenOperator(sagatest.Retry, "").ThenSendsTo("ada", tell{}).ThenStuck("compensation_failed").
-		WhenOperator(sagatest.Retry, "").ThenSendsTo("ada", releaseStock{}).
-		WhenReply("tell:2", saga.ReplyDone).ThenRunning().
-		WhenReply("ask:2", saga.ReplyDone).ThenCompleted()
+	})).When(paymentTaken{Order: "812"}).ThenSends(tell{}, releaseStock{}, tell{}).
+		WhenReply("tell:bob", saga.ReplyDone).ThenCompleted().
+		WhenReply("tell:ada", saga.ReplyFailed).ThenStuck("dead_letter").WhenReply("ask", saga.ReplyFailed).
+		WhenOperator(sagatest.Retry, "tell:ada").ThenSendsTo("ada", tell{}).ThenStuck("compensation_failed").
+		WhenOperator(sagatest.Retry, "").ThenSendsTo("812", releaseStock{}).
+		WhenReply("tell:ada", saga.ReplyDone).ThenRunning().
+		WhenReply("ask", saga.ReplyDone).ThenCompleted()
 }
 
 func TestOperatorDismissesAFlowsOwnReport(t *testing.T) {

@@ -19,6 +19,8 @@ type flowMachine struct {
 	calls   map[string]*flowCall      // ReactCall, by name
 	replies []reactionPlan
 	cancels []reactionPlan
+
+	notifications []string
 }
 
 type reactionPlan func(state any, in reactionInput, fx *Effects) (any, error)
@@ -38,6 +40,19 @@ func checkFlow[S any](c *validator, f *Flow[S]) {
 	checkStart(c, f.Start)
 	if len(f.Reactions) == 0 {
 		c.addError("", "add a reaction", "field Reactions is empty")
+	}
+	if f.Notifications == nil {
+		c.asked = append(c.asked, flow.Question{
+			Case: "a flow could have several commands of one name open, and could end as compensated over an effect; " +
+				"such a reaction would now fail, and such an instance would be stuck",
+			Remedy: `give commands and calls that overlap an item each, as in fx.Send(saga.Item("pay", id), to, command); ` +
+				`then list those that need no undo, as in Notifications: []string{"mail"}, or write Notifications: []string{}`,
+		})
+	}
+	for _, name := range f.Notifications {
+		if !stepNamePattern.MatchString(name) {
+			c.addError("", "list the names that Send or Call get, without items", "field Notifications: %q is not the name of a command", name)
+		}
 	}
 	for n, r := range f.Reactions {
 		if r.kind != callReaction && (r.refused != nil || r.undo.isSet() || r.retry != Retry{}) {
@@ -64,7 +79,7 @@ func (f *Flow[S]) compile() *flowMachine {
 	m := &flowMachine{
 		baseMachine: newBaseMachine[S](f.Name, f.Version, "flow", f.Events, f.Start),
 		byCause:     map[string][]reactionPlan{}, byKey: map[string][]reactionPlan{}, timers: map[string][]reactionPlan{},
-		calls: map[string]*flowCall{},
+		calls: map[string]*flowCall{}, notifications: slices.Clone(f.Notifications),
 	}
 	for _, r := range f.Reactions {
 		plan := r.plan
@@ -126,6 +141,8 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	}
 	in.Origin.Step = flow.StepOf(i.Steps, in.Origin.Step, in.Origin.Direction, in.Origin.Intent)
 	fx := m.newEffects(ctx, prep, i, in)
+	fx.item = itemOf(i, in.Origin)
+	showsEffect := fx.noteEffect()
 	switch retried := retryTimerStep(i, in.Timer); {
 	case in.Action != nil:
 		err = m.onAction(fx)
@@ -153,14 +170,22 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	if err != nil {
 		return flow.Effects{}, err
 	}
-	if flowEnded(i) {
-		fx.checkUnheard()
+	if showsEffect && endedCompensated(i) {
+		fx.holdEffect(in.Origin.Step)
 	}
 	if err := fx.finish(); err != nil {
 		return flow.Effects{}, err
 	}
-	fx.checkSequels()
 	return fx.fx, nil
+}
+
+// itemOf returns the item of the command, call or undo that has caused an input.
+func itemOf(i *flow.Instance, o flow.Origin) string {
+	s := i.Step(o.Step)
+	if s == nil || o.Direction == flow.Do && o.Intent != s.Intent || o.Direction == flow.Undo && o.Intent != s.UndoIntent {
+		return ""
+	}
+	return s.Item
 }
 
 func (m *flowMachine) onEvent(fx *Effects) error {
@@ -185,9 +210,20 @@ func (m *flowMachine) onEvent(fx *Effects) error {
 	}
 	if s := fx.i.Step(fx.in.Origin.Step); s != nil && fx.in.Origin.Direction == flow.Do && fx.in.Origin.Intent == s.Intent {
 		s.Answered = true
+	} else if fx.in.Origin.Step == "" {
+		fx.markCause(e.Metadata.CausationID)
 	}
 	fx.note("answered", fx.in.Origin.Step, e.Type)
 	return fx.run(reactions, reactionInput{event: e, payload: fx.in.Payload})
+}
+
+// markCause notes that an open command has run, if it has caused an event that reaches the instance only by its key.
+func (fx *Effects) markCause(causation string) {
+	for n := range fx.i.Steps {
+		if s := &fx.i.Steps[n]; isOpen(s) && flow.CommandID(fx.i.Ref, s.Name, flow.Do, s.Intent).String() == causation {
+			s.Answered = true
+		}
+	}
 }
 
 // AnsweredBy implements [flow.AnswerMatcher]. A reaction is not tied to a command, so all sent commands qualify.
@@ -253,9 +289,9 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	}
 	if len(m.replies) > 0 && !flowEnded(fx.i) {
 		reply := Reply{
-			Name: flow.CommandName(o.Step), Undo: undo, Attempt: o.Intent, Late: !awaited, State: r.State, Code: r.Code, Reason: r.Reason,
+			Name: flow.CommandName(o.Step), Item: fx.item, Undo: undo, Attempt: o.Intent, Late: !awaited || s.Replaced,
+			State: r.State, Code: r.Code, Reason: r.Reason,
 		}
-		fx.noteAwaited(reply)
 		if undo && awaited && !done {
 			return fx.reactToFailedUndo(reply, text)
 		}

@@ -1,27 +1,45 @@
 package saga
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// One reaction can send several commands or undos under one name. The functions in this file give each a step of its
-// own (see [flow.SiblingStep]), and find the one that a later effect means. They move steps, so a caller must look up
-// its own again.
+// The step of a name follows its latest command or undo. The functions in this file give each other one that still
+// matters a step of its own (see [flow.SiblingStep]), and find the one that an effect means. They move steps, so a caller
+// must look up its own again.
 
-// intents are the numbers of the latest command and undo of a name.
-type intents struct{ do, undo int }
+// Item returns the name of one of several commands or calls that a [Flow] has open under a name. Every method of [Effects]
+// that takes the name of a command or call accepts it:
+//
+//	fx.Send(saga.Item("reserve", seat), seat, Reserve{})
+//
+// item is an ID of at most 200 bytes, and is stored unencrypted. If it is empty, Item returns name.
+func Item(name, item string) string {
+	if item == "" {
+		return name
+	}
+	return flow.ItemStep(name, item)
+}
 
-// earlierIntents returns the intents that a name had before this reaction. Call it before sending under that name.
-func (fx *Effects) earlierIntents(s *flow.Step) intents {
-	if fx.earlier == nil {
-		fx.earlier = map[string]intents{}
+// splitName reverses [Item]. For an invalid item it fails the reaction.
+func (fx *Effects) splitName(qualified string) (name, item string) {
+	name, item = flow.SplitItem(qualified)
+	if fault := checkItemKey(item); name != qualified && fault != "" {
+		fx.fail(fmt.Errorf("saga: %s: the item of %q has %s", fx.i.Ref, name, fault))
 	}
-	if _, known := fx.earlier[s.Name]; !known {
-		fx.earlier[s.Name] = intents{s.Intent, s.UndoIntent}
-	}
-	return fx.earlier[s.Name]
+	return name, item
+}
+
+// failOpen fails a reaction that uses the name of an open command or call again.
+func (fx *Effects) failOpen(open *flow.Step) {
+	name := stepBase(open.Name)
+	fx.fail(fmt.Errorf("saga: %s: %q is still open, and sending it again could repeat its effect: "+
+		"await its result or undo it first, or give each its own item with saga.Item(%q, id)", fx.i.Ref, Item(name, open.Item), name))
 }
 
 // followsUndo reports whether the latest that a step has sent is an undo.
@@ -41,6 +59,15 @@ func siblingCommands(i *flow.Instance, name string) (steps []*flow.Step) {
 	return steps
 }
 
+// currentCommands returns the steps of a name's commands that no later one has replaced, oldest first.
+func currentCommands(i *flow.Instance, name string) []*flow.Step {
+	commands := siblingCommands(i, name)
+	if s := i.Step(name); s != nil && s.Intent > 0 && i.Step(flow.SiblingStep(name, flow.Do, s.Intent)) == nil {
+		commands = append(commands, s)
+	}
+	return slices.DeleteFunc(commands, func(c *flow.Step) bool { return c.Replaced })
+}
+
 // undoOf returns the step of the undo of a sibling command, or nil.
 func undoOf(i *flow.Instance, command *flow.Step) *flow.Step {
 	if !command.HandedToUndo() {
@@ -49,73 +76,92 @@ func undoOf(i *flow.Instance, command *flow.Step) *flow.Step {
 	return i.Step(flow.StepOf(i.Steps, flow.CommandName(command.Name), flow.Undo, command.UndoIntent))
 }
 
-// makeRoomForSend frees the step of a name for a new command. That command replaces the only one of an earlier reaction,
-// or among several one that has the same target.
-func (fx *Effects) makeRoomForSend(name, to string) {
-	s := fx.i.Step(name)
-	earlier := fx.earlierIntents(s)
-	first := s.Intent == earlier.do
-	if (first || followsUndo(s)) && len(siblingCommands(fx.i, name)) == 0 {
-		fx.forgetSiblings(name)
-		return
+// commandsMeant returns the latest command of a name and item, if there is one. Release 0.7 has stored several commands
+// of one name without items. Those are told apart by their targets, and so there may be several.
+func (fx *Effects) commandsMeant(name, item, to string) []*flow.Step {
+	commands := slices.DeleteFunc(currentCommands(fx.i, name), func(c *flow.Step) bool { return c.Item != item && c.Item != "" })
+	if n := slices.IndexFunc(commands, func(c *flow.Step) bool { return c.Item == item }); n >= 0 && (item != "" || len(commands) == 1) {
+		return commands[n : n+1]
 	}
-	fx.setAside(s)
-	candidates := slices.DeleteFunc(siblingCommands(fx.i, name), func(c *flow.Step) bool { return c.Intent > earlier.do || c.Target() != to })
-	if len(candidates) > 0 {
-		fx.forgetCommand(*preferred(candidates, fx.causedInput, fx.isResolved))
-	}
-	if first {
-		fx.forgetOldCommands(name)
-	}
+	return slices.DeleteFunc(commands, func(c *flow.Step) bool { return c.Target() != to && c.Target() != cmp.Or(item, to) })
 }
 
-// makeRoomForUndo frees the step of a name for a new undo, and returns the intent of the command that it reverses.
-func (fx *Effects) makeRoomForUndo(name, to string) int {
-	s := fx.i.Step(name)
-	earlier := fx.earlierIntents(s)
-	latest := intents{s.Intent, s.UndoIntent}
-	if len(siblingCommands(fx.i, name)) == 0 {
-		if latest.undo > earlier.undo && followsUndo(s) {
-			fx.setAside(s)
-		} else {
-			fx.forgetSiblings(name)
+// isOpen reports whether the flow has heard nothing of a command, and has not undone it.
+func isOpen(command *flow.Step) bool {
+	return command.State == flow.Waiting && !command.Answered && !command.Marked
+}
+
+// makeRoomForSend frees the step of a name for a new command, which replaces the latest of its item. If that one is open,
+// it fails the reaction and returns false.
+func (fx *Effects) makeRoomForSend(name, item, to string) bool {
+	if s := fx.i.Step(name); s.Intent > 0 {
+		fx.setAside(s)
+	}
+	if previous := fx.commandsMeant(name, item, to); len(previous) > 0 {
+		command := last(narrow(previous, fx.causedInput, fx.isResolved))
+		if isOpen(command) {
+			fx.failOpen(command)
+			return false
 		}
-		return latest.do
+		fx.replace(command)
 	}
-	fx.setAside(s)
-	hasTarget := func(c *flow.Step) bool { return c.Target() == to }
-	candidates := narrow(siblingCommands(fx.i, name), hasTarget, fx.needsUndo)
-	if len(candidates) > 1 {
-		fx.suspectUndo(name)
+	fx.forgetOldCommands(name)
+	return true
+}
+
+// replace ends the wait for a sibling command. Its undo stays awaited, and stays stuck if it has failed.
+func (fx *Effects) replace(command *flow.Step) {
+	if command.State == flow.Waiting { // an event shows that it has run
+		command.State = flow.Done
 	}
-	command := fx.likeliest(candidates)
-	intent, replaced := command.Intent, command.UndoIntent
+	latest := cmp.Or(undoOf(fx.i, command), command)
+	command.Replaced = true
+	latest.Replaced = true
+	if latest.State != flow.UndoFailed {
+		fx.clearStuck(latest.Name)
+	}
+}
+
+// commandToUndo returns the command that an undo means, or why it must not be sent.
+func (fx *Effects) commandToUndo(name, item, to string) (*flow.Step, error) {
+	commands := narrow(fx.commandsMeant(name, item, to), fx.lacksUndo)
+	if slices.ContainsFunc(commands, func(c *flow.Step) bool { return c.State != flow.Done }) {
+		if commands = narrow(commands, fx.causedInput); len(commands) > 1 {
+			return nil, errors.New("several commands without an item have its target, and not all have succeeded: let an operator answer the others")
+		}
+	}
+	if len(commands) == 0 {
+		return nil, errors.New("no such command was sent")
+	}
+	command := last(commands)
+	id := flow.CommandID(fx.i.Ref, name, flow.Do, command.Intent)
+	isLate := fx.in.Origin.Direction == flow.Do && fx.causedInput(command) &&
+		!slices.ContainsFunc(fx.fx.Commands, func(c flow.Command) bool { return c.Undoes == id })
+	if undo := cmp.Or(undoOf(fx.i, command), command); followsUndo(undo) && undo.State != flow.UndoFailed && !isLate {
+		return nil, errors.New("the command already has an undo, and a second could reverse it twice: record the first in the state")
+	}
+	return command, nil
+}
+
+// makeRoomForUndo frees the step of a command's name for its undo, and returns that step.
+func (fx *Effects) makeRoomForUndo(command *flow.Step) *flow.Step {
+	name := flow.CommandName(command.Name)
+	if len(siblingCommands(fx.i, name)) == 0 {
+		return command
+	}
+	sibling := flow.SiblingStep(name, flow.Do, command.Intent)
+	fx.setAside(fx.i.Step(name))
+	fx.forget(flow.SiblingStep(name, flow.Undo, fx.i.Step(sibling).UndoIntent))
+	s, command := fx.i.Step(name), fx.i.Step(sibling)
 	command.State = flow.Skipped
-	command.Undoes = intent
-	command.UndoIntent = latest.undo + 1
-	fx.clearStuck(command.Name)
-	if replaced <= earlier.undo {
-		fx.forget(flow.SiblingStep(name, flow.Undo, replaced))
-	}
-	return intent
+	command.Undoes = command.Intent
+	command.UndoIntent = s.UndoIntent + 1
+	fx.clearStuck(sibling)
+	s.Item = command.Item
+	return s
 }
 
-// likeliest returns the command that an undo most likely means. A timer gives up a command without a result. Any other
-// reaction undoes what the flow has heard of, and the others stay awaited.
-func (fx *Effects) likeliest(commands []*flow.Step) *flow.Step {
-	if fx.in.Timer != "" {
-		return preferred(commands, func(c *flow.Step) bool { return c.State == flow.Waiting && !c.Answered })
-	}
-	hasEvent := func(c *flow.Step) bool { return c.Answered }
-	hasResult := func(c *flow.Step) bool { return c.State != flow.Waiting }
-	return preferred(commands, fx.causedInput, hasEvent, hasResult)
-}
-
-// preferred returns the last candidate that [narrow] leaves.
-func preferred(candidates []*flow.Step, criteria ...func(*flow.Step) bool) *flow.Step {
-	candidates = narrow(candidates, criteria...)
-	return candidates[len(candidates)-1]
-}
+func last(steps []*flow.Step) *flow.Step { return steps[len(steps)-1] }
 
 // narrow filters the candidates by each criterion that one of them meets.
 func narrow(candidates []*flow.Step, criteria ...func(*flow.Step) bool) []*flow.Step {
@@ -127,7 +173,7 @@ func narrow(candidates []*flow.Step, criteria ...func(*flow.Step) bool) []*flow.
 	return candidates
 }
 
-// causedInput reports whether the reaction is to a result or an event of a sibling command, or of its undo.
+// causedInput reports whether the reaction is to a result or an event of a command, or of its undo.
 func (fx *Effects) causedInput(command *flow.Step) bool {
 	o := fx.in.Origin
 	intent := command.Intent
@@ -137,9 +183,9 @@ func (fx *Effects) causedInput(command *flow.Step) bool {
 	return o.Intent == intent && flow.CommandName(o.Step) == flow.CommandName(command.Name)
 }
 
-// needsUndo reports whether a sibling command may have an effect that no undo reverses.
-func (fx *Effects) needsUndo(command *flow.Step) bool {
-	if undo := undoOf(fx.i, command); undo != nil {
+// lacksUndo reports whether a command is neither refused, nor has an undo that stands.
+func (fx *Effects) lacksUndo(command *flow.Step) bool {
+	if undo := cmp.Or(undoOf(fx.i, command), command); followsUndo(undo) {
 		return undo.State == flow.UndoFailed
 	}
 	return !wasRefused(command)
@@ -150,17 +196,23 @@ func (fx *Effects) isResolved(command *flow.Step) bool {
 	if undo := undoOf(fx.i, command); undo != nil {
 		command = undo
 	}
-	return command.State != flow.Waiting && command.State != flow.Undoing && !isStuck(fx.i, command)
+	return !slices.Contains([]flow.StepState{flow.Waiting, flow.Undoing, flow.UndoFailed}, command.State) && !isStuck(fx.i, command)
 }
 
-// setAside moves the latest command or undo of a name to a sibling step.
+// setAside moves the latest command or undo of a name to a sibling step. If the step has both, each gets one.
 func (fx *Effects) setAside(s *flow.Step) {
+	var moved []flow.Step
 	sibling := *s
+	sibling.Name = flow.SiblingStep(s.Name, flow.Do, s.Intent)
 	if followsUndo(s) {
+		if fx.i.Step(sibling.Name) == nil {
+			command := sibling
+			command.State = flow.Skipped
+			moved = append(moved, command)
+		}
 		sibling.Name = flow.SiblingStep(s.Name, flow.Undo, s.UndoIntent)
 		sibling.Intent = s.Undoes
 	} else {
-		sibling.Name = flow.SiblingStep(s.Name, flow.Do, s.Intent)
 		sibling.UndoIntent = 0
 		sibling.Undoes = 0
 	}
@@ -172,7 +224,7 @@ func (fx *Effects) setAside(s *flow.Step) {
 	}
 	s.Text = ""
 	s.Marked = false
-	fx.i.Steps = append(fx.i.Steps, sibling)
+	fx.i.Steps = append(append(fx.i.Steps, moved...), sibling)
 }
 
 // forget removes a sibling step. A result of its command then counts as that of a replaced one.
@@ -182,47 +234,40 @@ func (fx *Effects) forget(step string) {
 	fx.i.Steps = slices.DeleteFunc(fx.i.Steps, func(s flow.Step) bool { return s.Name == step })
 }
 
-func (fx *Effects) forgetCommand(command flow.Step) {
-	fx.forget(command.Name)
-	fx.forget(flow.SiblingStep(flow.CommandName(command.Name), flow.Undo, command.UndoIntent))
-}
-
-func (fx *Effects) forgetSiblings(name string) {
-	for n := len(fx.i.Steps) - 1; n >= 0; n-- {
-		if s := &fx.i.Steps[n]; isSiblingOf(s, name) {
-			fx.forget(s.Name)
-		}
-	}
-}
-
-// forgetOldCommands keeps the last [MaxItems] resolved commands of a name, so that progress does not grow with age.
+// forgetOldCommands removes the resolved commands of a name that no effect can mean, and all but the last [MaxItems] of the
+// others, so that progress does not grow with age. A replaced command stays until its reply has come.
 func (fx *Effects) forgetOldCommands(name string) {
-	var resolved []flow.Step
+	var obsolete, resolved []flow.Step
 	for _, command := range siblingCommands(fx.i, name) {
-		if fx.isResolved(command) {
+		switch {
+		case !fx.isResolved(command):
+		case command.Replaced && (command.State != flow.Done || command.Carried):
+			obsolete = append(obsolete, *command)
+		default:
 			resolved = append(resolved, *command)
 		}
 	}
-	for _, command := range resolved[:max(0, len(resolved)-MaxItems)] {
-		fx.forgetCommand(command)
+	for _, command := range append(obsolete, resolved[:max(0, len(resolved)-MaxItems)]...) {
+		fx.rememberEffect(&command)
+		fx.forget(command.Name)
+		fx.forget(flow.SiblingStep(name, flow.Undo, command.UndoIntent))
 	}
 }
 
 // keepSiblingsOpen lets the commands of a name that has several outlive the ending. The flow may have taken one success
-// for that of all. Only a flow that gives up for another cause closes them.
+// for that of all. A flow that gives up closes them, unless they are notifications.
 func (fx *Effects) keepSiblingsOpen() {
-	open := map[string]bool{}
+	several := map[string]bool{}
 	for n := range fx.i.Steps {
-		if s := &fx.i.Steps[n]; s.IsSibling() && !followsUndo(s) {
-			name := flow.CommandName(s.Name)
-			succeeded := fx.Command() == name && fx.in.Origin.Direction == flow.Do && (fx.in.Reply == nil || fx.in.Reply.State == flow.ReplyDone)
-			open[name] = fx.end == flow.Completed || succeeded
+		if s := &fx.i.Steps[n]; !s.Call && !s.Replaced && (s.Item != "" || s.IsSibling()) {
+			several[flow.CommandName(s.Name)] = true
 		}
 	}
 	for n := range fx.i.Steps {
 		s := &fx.i.Steps[n]
+		name := flow.CommandName(s.Name)
 		unheard := s.State == flow.Waiting || s.State == flow.Refused && isStuck(fx.i, s) && len(fx.m.replies) == 0
-		if unheard && open[flow.CommandName(s.Name)] {
+		if unheard && several[name] && (fx.end == flow.Completed || fx.m.notifies(name)) {
 			s.Outlives = true
 		}
 	}
@@ -230,6 +275,7 @@ func (fx *Effects) keepSiblingsOpen() {
 
 // stepToResolve returns the step that an operator means by a name: that step, unless only a sibling is stuck.
 func stepToResolve(i *flow.Instance, name string) *flow.Step {
+	name = flow.StepOfItem(i.Steps, name)
 	for n := range i.Steps {
 		if s := &i.Steps[n]; flow.CommandName(s.Name) == name && isStuck(i, s) {
 			return s

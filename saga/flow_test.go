@@ -35,6 +35,7 @@ func (p parcel) refused(_ saga.Event[noCarrier], fx *saga.Effects) parcel {
 	if fx.Command() != "ask" {
 		panic("caused by " + fx.Command())
 	}
+	fx.NothingToUndo("ask")
 	if p.Asked == 3 {
 		fx.Cancel("remind")
 		fx.Compensated()
@@ -77,7 +78,7 @@ func (p parcel) cancel(fx *saga.Effects) parcel {
 
 func parcelFlow() saga.Flow[parcel] {
 	return saga.Flow[parcel]{
-		Name: "parcel", Version: 1, Events: shopEvents, Start: saga.StartOn(startParcel),
+		Name: "parcel", Version: 1, Events: shopEvents, Start: saga.StartOn(startParcel), Notifications: []string{"tell"},
 		Reactions: []saga.Reaction[parcel]{
 			saga.React(parcel.placed), saga.React(parcel.refused), saga.React(parcel.shipped),
 			saga.ReactKey(payment, parcel.paidBack), saga.ReactTimer("remind", parcel.remind),
@@ -108,7 +109,7 @@ func TestFlows(t *testing.T) {
 		After(time.Hour).ThenNothing()
 	askedCarrier(t, parcelDefinition).When(paymentTaken{Order: "812"}).ThenSends(releaseStock{}).ThenRunning().ThenAwaits("ask to be undone").
 		WhenReply("ask", saga.ReplyDone).ThenCompensated()
-	askedCarrier(t, parcelDefinition).When(orderPlaced{}).ThenNothing()
+	askedCarrier(t, parcelDefinition).When(orderPlaced{}).ThenNothing().ThenHolds(orderPlaced{})
 }
 
 func TestStuckFlow(t *testing.T) {
@@ -179,7 +180,8 @@ func TestFlowRepliesToReplacedCommands(t *testing.T) {
 	}
 	again := event(t, paymentTaken{Order: "812"})
 	again.ByKey = true
-	react(again) // ask 2
+	i.Step("ask").Answered = true // by an event
+	react(again)                  // ask 2
 	reply(flow.Do, 1, saga.ReplyRefused)
 	reply(flow.Do, 1, saga.ReplyDone, saga.Reply{Name: "ask", Attempt: 1, Late: true, State: saga.ReplyDone})
 	if s := i.Step("ask"); s.State != flow.Waiting || s.Carried {
@@ -239,6 +241,8 @@ func TestFlowRejectsInvalidEffects(t *testing.T) {
 		"nothing reacts to it":      func(fx *saga.Effects) { fx.After("never", 1) },
 		"no such command was sent":  func(fx *saga.Effects) { fx.Undo("never", "", tell{}) },
 		`command "Not A Name"`:      func(fx *saga.Effects) { fx.Send("Not A Name", "", tell{}) },
+		`NothingToUndo "never"`:     func(fx *saga.Effects) { fx.NothingToUndo("never") },
+		"not printable":             func(fx *saga.Effects) { fx.Send(saga.Item("tell", "a\nb"), "", tell{}) },
 		`command "completed"`:       func(fx *saga.Effects) { fx.Stuck("completed", "") },
 		"prepare saga_test.tell of": func(fx *saga.Effects) { fx.Send("tell", "", tell{}) },
 	} {
@@ -303,7 +307,7 @@ func TestDelayedCommands(t *testing.T) {
 		WhenReply("send", saga.ReplyDone).ThenCompleted().
 		When(orderPlaced{}).ThenNothing().ThenRunning()
 	unpaid(t).When(paymentTaken{Order: "812"}).ThenNothing().ThenCompleted().After(time.Hour).ThenNothing()
-	unpaid(t).When(orderPlaced{}).ThenNothing().After(15*time.Minute).ThenSends(cancelOrder{"not paid"}).
+	unpaid(t).When(orderPlaced{}).ThenNothing().ThenHolds(orderPlaced{}).After(15*time.Minute).ThenSends(cancelOrder{"not paid"}).
 		WhenReply("send", saga.ReplyFailed).ThenNothing().ThenAwaits("the next attempt").
 		After(time.Minute).ThenSends(cancelOrder{"not paid"}).
 		WhenReply("send", saga.ReplyRefused, "it is paid").ThenCompleted()

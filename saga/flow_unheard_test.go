@@ -3,6 +3,7 @@ package saga_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/flow"
@@ -10,15 +11,22 @@ import (
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
-// giveUpAtOnce reverses the successes so far when a command is refused, and ends the flow.
-func giveUpAtOnce(reverse func(fx *saga.Effects, name, to string, payload any)) saga.Reaction[replyLog] {
-	return saga.ReactReply(func(s replyLog, r saga.Reply, fx *saga.Effects) replyLog {
-		if r.State == saga.ReplyDone {
-			return replyLog{append(slices.Clone(s.Replies), r)}
-		}
-		for _, done := range s.Replies {
-			reverse(fx, done.Name, payees[done.Attempt-1], releaseStock{})
-		}
+// giveUpAtOnce undoes the successes so far when a command is refused, and ends the flow.
+var giveUpAtOnce = saga.ReactReply(func(s replyLog, r saga.Reply, fx *saga.Effects) replyLog {
+	if r.State == saga.ReplyDone {
+		return replyLog{append(slices.Clone(s.Replies), r)}
+	}
+	for _, done := range s.Replies {
+		fx.Undo(saga.Item(done.Name, done.Item), done.Item, releaseStock{})
+	}
+	fx.Compensated()
+	return s
+})
+
+// giveUpAfter returns a reaction to an operator's cancellation.
+func giveUpAfter(last func(*saga.Effects)) saga.Reaction[replyLog] {
+	return saga.ReactCancel(func(s replyLog, fx *saga.Effects) replyLog {
+		last(fx)
 		fx.Compensated()
 		return s
 	})
@@ -26,110 +34,93 @@ func giveUpAtOnce(reverse func(fx *saga.Effects, name, to string, payload any)) 
 
 func TestUnheardSuccessReopensACompensatedFlow(t *testing.T) {
 	t.Parallel()
-	hasty := giveUpAtOnce((*saga.Effects).Undo)
-	payingAll(t, nil, hasty).WhenReply("pay#2", saga.ReplyRefused).ThenCompensated().
-		WhenReply("pay#1", saga.ReplyDone).WhenReply("pay#3", saga.ReplyDone).ThenStuck("dead_letter").
-		WhenOperator(sagatest.Answer, "late_pay:1").ThenStuck("dead_letter").
-		WhenOperator(sagatest.Answer, "late_pay").ThenCompensated()
+	payingAll(t, nil, giveUpAtOnce).WhenReply("pay:bob", saga.ReplyRefused).ThenCompensated().
+		WhenReply("pay:ann", saga.ReplyDone).WhenReply("pay:cy", saga.ReplyDone).ThenStuck("dead_letter").
+		WhenOperator(sagatest.Answer, "late_pay:ann").ThenStuck("dead_letter").
+		WhenOperator(sagatest.Answer, "late_pay:cy").ThenCompensated()
 
-	sagatest.For(t, scriptedFlow(func(fx *saga.Effects) {
-		fx.Send("seat", "ann", tell{})
-		fx.Send("room", "bob", tell{})
-	}, nil, hasty)).Given(orderPlaced{}).WhenReply("room", saga.ReplyRefused).WhenReply("seat", saga.ReplyDone).ThenStuck("dead_letter")
+	// No reaction of this flow has an undo.
+	sagatest.For(t, scriptedFlow(payAnn, (*saga.Effects).Compensated)).Given(orderPlaced{}).WhenTimer("later").ThenCompensated().
+		WhenReply("pay", saga.ReplyDone).ThenStuck("dead_letter").WhenOperator(sagatest.Answer, "late_pay").ThenCompensated()
+}
 
-	// This flow learns of a success by its event, which can follow the reply.
-	payingAll(t, nil, saga.React(func(_ replyLog, _ saga.Event[shipped], _ *saga.Effects) replyLog {
-		return replyLog{[]saga.Reply{payReply(3, saga.ReplyDone)}}
-	}), saga.ReactCancel(func(s replyLog, fx *saga.Effects) replyLog {
-		if len(s.Replies) > 0 {
-			undoPayments("cy")(fx)
-		}
-		fx.Compensated()
-		return s
-	})).WhenReply("pay#3", saga.ReplyDone).WhenOperator(sagatest.Cancel, "").WhenCausedBy("pay", shipped{}).ThenStuck("dead_letter")
+func TestCompensatedHoldsAKnownEffect(t *testing.T) {
+	t.Parallel()
+	type scenario = *sagatest.Scenario
+	listen := saga.React(func(s replyLog, _ saga.Event[shipped], _ *saga.Effects) replyLog { return s })
+	succeed := func(s scenario) { s.WhenReply("pay", saga.ReplyDone) }
+	for name, run := range map[string]func(scenario){
+		"a success": succeed,
+		"a failure": func(s scenario) { s.WhenReply("pay", saga.ReplyFailed) },
+		"an event":  func(s scenario) { s.WhenCausedBy("pay", shipped{}) },
+		"an earlier command of the name": func(s scenario) {
+			succeed(s)
+			s.WhenTimer("later").ThenSends(tell{}).WhenReply("pay", saga.ReplyRefused)
+		},
+		"a late success of a replaced command": func(s scenario) {
+			s.WhenOperator(sagatest.Refuse, "pay").WhenTimer("later").ThenSends(tell{}).WhenReply("pay", saga.ReplyRefused).WhenReply("pay#1", saga.ReplyDone)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cancelled := func(last func(*saga.Effects)) scenario {
+				s := sagatest.For(t, scriptedFlow(payAnn, payAnn, listen, logReplies, giveUpAfter(last))).Given(orderPlaced{})
+				run(s)
+				return s.WhenOperator(sagatest.Cancel, "")
+			}
+			cancelled(func(*saga.Effects) {}).ThenStuck("dead_letter").WhenOperator(sagatest.Answer, "").ThenCompensated().
+				WhenReply("pay#1", saga.ReplyDone).ThenCompensated()
+			cancelled(func(fx *saga.Effects) { fx.NothingToUndo("pay") }).ThenCompensated()
+		})
+	}
 }
 
 func TestCompensatedFlowWithNothingLeftStaysEnded(t *testing.T) {
 	t.Parallel()
 	payingAll(t, func(fx *saga.Effects) {
 		undoPayments("ann")(fx)
-		fx.Send("tell", "ada", tell{})
+		fx.Send("cancel", "ada", tell{})
 		fx.Compensated()
-	}).WhenTimer("later").ThenSends(releaseStock{}, tell{}).WhenReply("tell", saga.ReplyDone).
+	}).WhenTimer("later").ThenSends(releaseStock{}, tell{}).WhenReply("cancel", saga.ReplyDone).
 		WhenReply("pay#1", saga.ReplyDone).WhenReply("pay#2", saga.ReplyRefused).WhenReply("pay#3", saga.ReplyExpired).ThenCompensated()
+
+	sagatest.For(t, scriptedFlow(func(fx *saga.Effects) {
+		fx.Send(saga.Item("tell", "ann"), "ann", tell{})
+		fx.Send(saga.Item("tell", "bob"), "bob", tell{})
+	}, (*saga.Effects).Compensated)).Given(orderPlaced{}).
+		WhenReply("tell:ann", saga.ReplyDone).WhenTimer("later").WhenReply("tell:bob", saga.ReplyDone).ThenCompensated()
 }
 
-func TestUnheardSuccessWithoutAnUndoIsASuspicion(t *testing.T) {
+func TestFailedUndoIsStuckUnlessTheFlowResolvesIt(t *testing.T) {
 	t.Parallel()
-	m, i, sent := startMachine(t, scriptedFlow(payAll, nil, giveUpAtOnce((*saga.Effects).Send)))
-	var suspected []string
-	for n, state := range []flow.ReplyState{flow.ReplyRefused, flow.ReplyDone, flow.ReplyRefused} {
-		fx, err := m.React(t.Context(), stubPreparer{}, i, replyTo(sent.Commands[n], flow.Reply{State: state}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		suspected = append(suspected, fx.NotUndone...)
+	refused := func(react func(*saga.Effects)) *sagatest.Scenario {
+		return payingAll(t, undoPayments(payees...), saga.ReactReply(func(s replyLog, r saga.Reply, fx *saga.Effects) replyLog {
+			if r.State != saga.ReplyDone {
+				react(fx)
+			}
+			return s
+		})).WhenTimer("later").ThenSends(releaseStock{}, releaseStock{}, releaseStock{}).
+			WhenReply("pay:bob", saga.ReplyDone).WhenReply("pay:cy", saga.ReplyDone).WhenReply("pay:ann", saga.ReplyRefused)
 	}
-	if i.State != flow.Compensated || !slices.Equal(suspected, []string{"pay"}) {
-		t.Errorf("got a %s flow and the suspicions %q, want a compensated one and pay", i.State, suspected)
-	}
-}
-
-func TestIgnoredFailureOfAnUndoIsStuck(t *testing.T) {
-	t.Parallel()
-	refused := func(reaction saga.Reaction[replyLog]) *sagatest.Scenario {
-		return payingAll(t, undoPayments("ann", "bob"), reaction).WhenTimer("later").ThenSends(releaseStock{}, releaseStock{}).
-			WhenReply("pay.undo#1", saga.ReplyRefused)
-	}
-	refused(logReplies).WhenReply("pay.undo#2", saga.ReplyDone).ThenStuck("compensation_failed").
+	refused(func(fx *saga.Effects) { fx.After("later", time.Hour) }).ThenStuck("compensation_failed").
 		WhenOperatorIsRefused(sagatest.Retry, "", "mark it as undone").WhenOperator(sagatest.Mark, "").ThenRunning()
-	refused(saga.ReactReply(func(s replyLog, _ saga.Reply, fx *saga.Effects) replyLog {
-		undoPayments("ann")(fx)
-		return s
-	})).ThenSends(releaseStock{}).ThenRunning()
+	refused((*saga.Effects).Compensated).ThenStuck("compensation_failed").WhenOperator(sagatest.Mark, "").ThenCompensated()
+	refused((*saga.Effects).Complete).ThenStuck("compensation_failed")
+	refused(func(fx *saga.Effects) { fx.Send(saga.Item("pay", "ann"), "ann", tell{}) }).ThenSends(tell{}).ThenStuck("compensation_failed")
+	refused(undoPayments("ann")).ThenSends(releaseStock{}).ThenRunning()
+	refused(func(fx *saga.Effects) {
+		fx.NothingToUndo(saga.Item("pay", "ann"))
+		fx.Compensated()
+	}).ThenCompensated()
 }
 
-func TestUndoThatFitsSeveralCommandsIsASuspicion(t *testing.T) {
+func TestUndoOfAReplacedCommandStaysAwaited(t *testing.T) {
 	t.Parallel()
-	payThrice := func(fx *saga.Effects) {
-		for range 3 {
-			fx.Send("pay", "ann", tell{})
-		}
-	}
-	for _, c := range []struct {
-		name      string
-		send      func(*saga.Effects)
-		timer     bool
-		undone    int
-		suspected []string
-	}{
-		{"a refusal undoes the heard command", payThrice, false, 0, []string{"pay"}},
-		{"a timer undoes an overdue command", payThrice, true, 2, []string{"pay"}},
-		{"the target tells", payAll, true, 0, nil},
-	} {
-		m, i, sent := startMachine(t, scriptedFlow(c.send, undoPayments("ann"), giveUpAtOnce((*saga.Effects).Undo)))
-		cause := replyTo(sent.Commands[1], flow.Reply{State: flow.ReplyRefused})
-		if c.timer {
-			cause = flow.Input{Now: noon, Timer: "later"}
-		}
-		fx := reactToAll(t, m, i, replyTo(sent.Commands[0], flow.Reply{State: flow.ReplyDone}), cause)
-		if len(fx.Commands) != 1 || fx.Commands[0].Undoes != sent.Commands[c.undone].ID || !slices.Equal(fx.NotUndone, c.suspected) {
-			t.Errorf("%s: got %+v and the suspicions %q, want the undo of %s and %q", c.name, fx.Commands, fx.NotUndone, sent.Commands[c.undone].ID, c.suspected)
-		}
-	}
-}
-
-func TestReplacedCommandThatSucceedsAfterTheEndIsASuspicion(t *testing.T) {
-	t.Parallel()
-	pay := func(fx *saga.Effects) { fx.Send("pay", "ann", tell{}) }
-	listen := saga.React(func(s replyLog, _ saga.Event[shipped], _ *saga.Effects) replyLog { return s })
-	m, i, first := startMachine(t, scriptedFlow(pay, pay, listen, giveUpAtOnce((*saga.Effects).Undo)))
-	second := reactToAll(t, m, i, flow.Input{Now: noon, Timer: "later"})
-	fx := reactToAll(t, m, i,
-		replyTo(second.Commands[0], flow.Reply{State: flow.ReplyRefused}), replyTo(first.Commands[0], flow.Reply{State: flow.ReplyDone}))
-	if i.State != flow.Compensated || !slices.Equal(fx.NotUndone, []string{"pay"}) {
-		t.Errorf("got a %s flow and the suspicions %q, want a compensated one and pay", i.State, fx.NotUndone)
-	}
+	sagatest.For(t, scriptedFlow(payAnn, func(fx *saga.Effects) {
+		fx.Undo("pay", "ann", releaseStock{})
+		fx.Send("pay", "bob", tell{})
+	}, logReplies)).Given(orderPlaced{}).WhenTimer("later").ThenSends(releaseStock{}, tell{}).
+		WhenReply("pay.undo#1", saga.ReplyFailed).ThenStuck("compensation_failed").
+		WhenOperator(sagatest.Retry, "").ThenSendsTo("ann", releaseStock{}).WhenReply("pay.undo#1", saga.ReplyDone).ThenRunning()
 }
 
 // reactToAll returns the effects of the last input.
@@ -144,29 +135,30 @@ func reactToAll(t *testing.T, m flow.Machine, i *flow.Instance, inputs ...flow.I
 	return fx
 }
 
-func TestClosedCommandThatMayHaveBegun(t *testing.T) {
+func TestClosedCommandThatMayHaveBegunIsHeld(t *testing.T) {
 	t.Parallel()
-	for effect, want := range map[refusals.Effect]struct{ stuck, suspected bool }{
-		refusals.NoEffect: {}, refusals.Unknown: {suspected: true}, refusals.Interrupted: {stuck: true},
-	} {
-		m, i, sent := startMachine(t, scriptedFlow(payAll, nil, giveUpAtOnce((*saga.Effects).Undo)))
-		fx := reactToAll(t, m, i, replyTo(sent.Commands[1], flow.Reply{State: flow.ReplyRefused}),
+	for effect, want := range map[refusals.Effect]string{refusals.NoEffect: "", refusals.Unknown: "late_pay:ann", refusals.Interrupted: "late_pay:ann"} {
+		m, i, sent := startMachine(t, scriptedFlow(payAll, nil, giveUpAtOnce))
+		reactToAll(t, m, i, replyTo(sent.Commands[1], flow.Reply{State: flow.ReplyRefused}),
 			replyTo(sent.Commands[0], flow.Reply{State: flow.ReplyRefused, Code: "saga_over", Effect: effect}))
-		if stuck, suspected := i.Stuck.Reason != "", len(fx.NotUndone) > 0; stuck != want.stuck || suspected != want.suspected {
-			t.Errorf("effect %q: got stuck %t and suspected %t, want %+v", effect, stuck, suspected, want)
+		if i.Stuck.Step != want {
+			t.Errorf("effect %q: got %+v, want an instance that is stuck at %q", effect, i.Stuck, want)
 		}
 	}
 }
 
-func TestEndingBetweenTheAttemptsOfACallIsASuspicion(t *testing.T) {
+func TestEndingBetweenTheAttemptsOfACallIsHeld(t *testing.T) {
 	t.Parallel()
-	giveUp := saga.ReactCancel(func(s meter, fx *saga.Effects) meter {
+	called(t, (*saga.Effects).Compensated, reading().WithRetry(saga.Retry{Attempts: 2})).WhenReply("read", saga.ReplyFailed).
+		When(meterPaid).ThenStuck("dead_letter").WhenOperator(sagatest.Answer, "late_read").ThenCompensated()
+}
+
+func TestUndoOfTheLatestCallLeavesTheEarlierOnes(t *testing.T) {
+	t.Parallel()
+	called(t, func(fx *saga.Effects) {
+		fx.UndoCall("read")
 		fx.Compensated()
-		return s
-	})
-	m, i, sent := startMachine(t, meterFlow(nil, reading().WithRetry(saga.Retry{Attempts: 2}), giveUp))
-	fx := reactToAll(t, m, i, replyTo(sent.Commands[0], flow.Reply{State: flow.ReplyFailed}), operatorAction(flow.ActionCancel))
-	if i.State != flow.Compensated || !slices.Equal(fx.NotUndone, []string{"read"}) {
-		t.Errorf("got a %s flow and the suspicions %q, want a compensated one and read", i.State, fx.NotUndone)
-	}
+	}, reading()).WhenCallReturns("read", "a", nil).After(time.Hour).ThenSends(readCall).
+		When(meterPaid).ThenSends(readUndo).WhenReply("read", saga.ReplyDone).ThenStuck("dead_letter").
+		WhenOperator(sagatest.Answer, "late_read:earlier").ThenCompensated()
 }

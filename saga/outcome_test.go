@@ -115,7 +115,8 @@ func chargingFlow() saga.Flow[basket] {
 	byKey := saga.KeyOf(func(saga.Event[basketWithdrawn]) string { return "1" })
 	return saga.Flow[basket]{
 		Name: "basket", Version: 1, Events: basketEvents,
-		Start: saga.StartOn(func(saga.Event[basketPlaced]) basket { return basket{} }),
+		Start:         saga.StartOn(func(saga.Event[basketPlaced]) basket { return basket{} }),
+		Notifications: []string{"mail"},
 		Reactions: []saga.Reaction[basket]{
 			saga.React(func(b basket, _ saga.Event[basketPlaced], fx *saga.Effects) basket {
 				fx.Send("charge", "1", basketCommand{})

@@ -148,13 +148,13 @@ func flowProgress(i *flow.Instance) []StepProgress {
 			continue
 		}
 		p := commandProgress(i, s)
-		commands := siblingCommands(i, s.Name)
-		if len(commands) > 0 && !followsUndo(s) {
-			commands = append(commands, s)
+		commands := slices.DeleteFunc(currentCommands(i, s.Name), func(c *flow.Step) bool { return c.Call })
+		if len(commands) == 1 && commands[0].Item == "" {
+			commands = nil
 		}
 		for _, command := range commands {
 			item := commandProgress(i, cmp.Or(undoOf(i, command), command))
-			item.Name = strconv.Itoa(command.Intent)
+			item.Name = cmp.Or(command.Item, strconv.Itoa(command.Intent))
 			p.Items = append(p.Items, item)
 		}
 		steps = append(steps, p)

@@ -25,10 +25,8 @@ type recorder struct {
 	fx   flow.Effects
 	over bool // the instance had ended before the input
 
-	// Only a flow has these. They are here so that Effects stays comparable.
+	// Only a flow has this. It is here so that Effects stays comparable.
 	deferred []deferredCall
-	earlier  map[string]intents // by name; see [Effects.earlierIntents]
-	awaited  awaitedReply       // or zero; see [Effects.noteAwaited]
 }
 
 func newRecorder(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {

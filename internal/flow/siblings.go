@@ -7,7 +7,7 @@ import (
 
 // The step of a flow's name follows the latest command or undo of that name. Any other that the flow still awaits, or
 // may undo, has a sibling step such as "pay#1" or "pay.undo#2". A sibling exists only in the progress: its command keeps
-// the name, the intent and so the ID, by which a release without siblings delivers its reply.
+// the name, the intent and so the ID, whatever its item.
 
 // The parts of a sibling's name. They are stored.
 const (
@@ -44,6 +44,19 @@ func StepOf(steps []Step, name string, direction Direction, intent int) string {
 	for n := range steps {
 		if steps[n].Name == sibling {
 			return sibling
+		}
+	}
+	return name
+}
+
+// StepOfItem returns the name of the step that follows the latest command, call or undo of a flow's item, such as
+// "pay:ann". It returns any other name unchanged.
+func StepOfItem(steps []Step, name string) string {
+	base, item := SplitItem(name)
+	for n := range steps {
+		s := &steps[n]
+		if own, _ := SplitItem(s.Name); item != "" && s.Item == item && CommandName(own) == base && !s.Replaced && !s.HandedToUndo() {
+			return s.Name
 		}
 	}
 	return name

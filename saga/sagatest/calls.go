@@ -72,13 +72,17 @@ func (s *Scenario) callOf(sent flow.Command) (flow.Call, bool) {
 
 // callName returns the value that represents the command of a call in a check.
 func (s *Scenario) callName(c flow.Command) Call {
-	switch {
-	case s.parts.Reactor != nil:
+	if s.parts.Reactor != nil {
 		return Call(s.def.Name())
-	case c.Direction == flow.Undo:
-		return Call(c.Step + undoSuffix)
 	}
-	return Call(c.Step)
+	name := c.Step
+	if p := s.instance.Step(name); p != nil && p.Item != "" {
+		name = flow.ItemStep(declaredName(name), p.Item)
+	}
+	if c.Direction == flow.Undo {
+		name += undoSuffix
+	}
+	return Call(name)
 }
 
 // encodeLossless encodes a command or result with the default codec, and rejects one that changes when it is decoded.

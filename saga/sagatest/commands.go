@@ -77,6 +77,12 @@ func (s *Scenario) commandOf(method, step string, n int) *sentCommand {
 		s.fatalf("%s: step %q has no command of its own: name one of its items: %s", method, step, strings.Join(s.stepsNamed(step), ", "))
 	}
 	p := s.instance.Step(step)
+	if own := s.stepOfItem(step); own != "" {
+		p, step = s.instance.Step(own), own
+		if p.State == flow.Undoing || p.State == flow.Undone || p.State == flow.UndoFailed {
+			n = cmp.Or(n, p.Undoes)
+		}
+	}
 	if p == nil || p.Intent == 0 {
 		s.fatalf("%s: no command of step %q was sent", method, step)
 	}
@@ -128,7 +134,7 @@ func (s *Scenario) requireExecutable(method string, c *sentCommand) {
 // are ignored. step has one of these forms:
 //
 //	"charge"         a step, or the name of a flow's command; among several, the latest that awaits its result
-//	"reserve:sku-1"  one item of a step with Each
+//	"reserve:sku-1"  one item of a step with Each, or of a flow's command or call
 //	"reserve"        each item of that step whose command awaits its result, in order
 //	"label:acme"     a step of one child; "label" is that step in all children, and "seller:acme" all steps of the child
 //	"charge#1"       the first command of a step, even if it has been replaced or is being undone

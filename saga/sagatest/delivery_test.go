@@ -111,7 +111,9 @@ func TestFlowNeedsReactKeyForACustomersEvent(t *testing.T) {
 		"after an answer":     func(s scenario) scenario { return charged(s).When(captured{}) },
 		"after its renewal":   func(s scenario) scenario { return charged(s).When(renewed{}) },
 		"days after a charge": func(s scenario) scenario { return charged(s).After(48 * time.Hour) },
-		"at a second charge":  func(s scenario) scenario { return charged(s).After(month).ThenSends(charge{}) },
+		"at a second charge": func(s scenario) scenario {
+			return charged(s).WhenReply("charge", saga.ReplyDone).After(month).ThenSends(charge{})
+		},
 		"while another stream is charged": func(s scenario) scenario {
 			return s.In("subscription-7").Given(subscribed{Payer: "ada"}).After(month).ThenSends(charge{})
 		},

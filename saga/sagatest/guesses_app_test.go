@@ -26,12 +26,6 @@ var errNoCover = errors.New("no cover")
 // debit is refused, in the way that its target names.
 type debit struct{}
 
-// mail has a personal value, so two equal ones are stored as different bytes.
-type mail struct {
-	Customer string `privacy:"subject"`
-	Address  string `privacy:"personal"`
-}
-
 func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 	t.Parallel()
 	start := saga.StartOn(func(saga.Event[apptest.Placed]) talk { return talk{} })
@@ -63,14 +57,8 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 		})
 	}
 	mailing := flow("mailing", func(fx *saga.Effects) {
-		fx.Send("tell", "ada", forget{})
-		fx.Send("tell", "bob", forget{})
 		fx.After("a/b", time.Time{}.Sub(fx.Now()))
-	}, func(r saga.Reply, fx *saga.Effects) {
-		if r.Name == "tell" {
-			fx.Send("mail", "post", mail{"c1", "ada@example.com"})
-		}
-	})
+	}, nil)
 	var log livetest.LogBuffer
 	cfg := daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns, Accept: []string{"saga-refusal-undeclared:accepted"}}
 	app := daybooktest.Start(t, cfg, func(app *daybook.App) {
@@ -86,7 +74,6 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 			return bus.Reply{}, errNoCover
 		})
 		daybook.Handle(app, "forget", func(context.Context, string, forget) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
-		daybook.Handle(app, "mail", func(context.Context, string, mail) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
 		app.Sagas(process("plain"), process("refuse"), process("permanent"), process("accepted"),
 			cancelling("plain-flow"), cancelling("refuse-flow"), cancelling("permanent-flow"), mailing)
 	})
@@ -112,7 +99,6 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 	}
 	slices.Sort(listed)
 	want := []string{
-		"saga-command-repeated:mailing, tell; 3 times, true, false",
 		"saga-refusal-undeclared:accepted, debit; 3 times, true, true",
 		"saga-refusal-undeclared:plain, debit; 3 times, true, false",
 		"saga-refusal-undeclared:plain-flow, debit; 3 times, true, false",
@@ -121,7 +107,7 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 	if !slices.Equal(listed, want) {
 		t.Errorf("got the findings %q, want %q", listed, want)
 	}
-	for text, times := range map[string]int{"has sent an equal command": 1, "has sent the undo of": 1, "has taken a refusal": 1, "has let a timer": 1} {
+	for text, times := range map[string]int{"has sent the undo of": 1, "has taken a refusal": 1, "has let a timer": 1} {
 		livetest.Eventually(t, "the log has "+text, func() bool { return strings.Count(log.String(), text) == times })
 	}
 	var causes []string

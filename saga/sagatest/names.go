@@ -51,6 +51,9 @@ func (s *Scenario) hasItems(name string) bool {
 
 // commandsNamed returns the commands whose result a When method delivers for a name; see [Scenario.WhenReply].
 func (s *Scenario) commandsNamed(name string) (found []*sentCommand) {
+	if step := s.stepOfItem(name); step != "" {
+		return []*sentCommand{s.lastCommand(step)}
+	}
 	if c := s.siblingNamed(name); c != nil {
 		return []*sentCommand{c}
 	}
@@ -63,6 +66,17 @@ func (s *Scenario) commandsNamed(name string) (found []*sentCommand) {
 	return slices.DeleteFunc(found, func(c *sentCommand) bool {
 		return c == nil || s.hasItems(name) && (c.result != "" || c.closed && !s.instance.Step(c.Step).ReplacesUndo())
 	})
+}
+
+// stepOfItem returns the step of a flow that a name such as "pay:ann" means, or "" if the name is that of no item.
+func (s *Scenario) stepOfItem(name string) string {
+	if s.instance == nil {
+		return ""
+	}
+	if p := s.instance.Step(flow.StepOfItem(s.instance.Steps, name)); p != nil && p.Item != "" && name != declaredName(name) {
+		return p.Name
+	}
+	return ""
 }
 
 // siblingNamed returns the command that a name means among several of one name in a flow, or nil if the usual rules apply.

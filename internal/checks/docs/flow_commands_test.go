@@ -30,7 +30,7 @@ var PartyFlow = saga.Define(saga.Flow[Party]{
 
 func (p Party) planned(_ saga.Event[PartyPlanned], fx *saga.Effects) Party {
 	for _, seat := range p.Seats {
-		fx.Send("reserve", seat, Reserve{Trip: p.ID})
+		fx.Send(saga.Item("reserve", seat), seat, Reserve{Trip: p.ID})
 	}
 	p.Open = len(p.Seats)
 	return p
@@ -42,7 +42,7 @@ func (p Party) replied(r saga.Reply, fx *saga.Effects) Party {
 		return p // stuck, until an operator resolves the undo
 	case r.Undo:
 	case r.State == saga.ReplyDone:
-		p.Held = append(p.Held, p.Seats[r.Attempt-1])
+		p.Held = append(p.Held, r.Item)
 	default:
 		p.GivenUp = true
 	}
@@ -55,7 +55,7 @@ func (p Party) replied(r saga.Reply, fx *saga.Effects) Party {
 		fx.Compensated()
 	default:
 		for _, seat := range p.Held {
-			fx.Undo("reserve", seat, Release{Trip: p.ID})
+			fx.Undo(saga.Item("reserve", seat), seat, Release{Trip: p.ID})
 		}
 		p.Open = len(p.Held)
 		p.Held = nil
@@ -68,8 +68,8 @@ func (p Party) replied(r saga.Reply, fx *saga.Effects) Party {
 func TestPartyReleasesASeatThatFollowsTheRefusal(t *testing.T) {
 	t.Parallel()
 	sagatest.For(t, PartyFlow).In("party-7").Given(PartyPlanned{Seats: []string{"a", "b"}}).
-		WhenReply("reserve#2", saga.ReplyRefused).ThenNothing().
-		WhenReply("reserve#1", saga.ReplyDone).ThenSendsTo("a", Release{Trip: "7"}).
-		WhenReply("reserve.undo#1", saga.ReplyRefused).ThenStuck("compensation_failed").
+		WhenReply("reserve:b", saga.ReplyRefused).ThenNothing().
+		WhenReply("reserve:a", saga.ReplyDone).ThenSendsTo("a", Release{Trip: "7"}).
+		WhenReply("reserve:a", saga.ReplyRefused).ThenStuck("compensation_failed").
 		WhenOperator(sagatest.Mark, "").ThenCompensated()
 }

@@ -197,6 +197,10 @@ func reactTo[E any](e errand, event saga.Event[E], fx *saga.Effects) errand {
 	return sawEvent(e, event).saw(fx.Command(), fx.Now())
 }
 
+func (e errand) ofPeriod(name string) string {
+	return saga.Item(name, fmt.Sprint("period-", e.Periods))
+}
+
 // billingErrand returns a flow that charges at the end of each of three periods, and says goodbye when it ends.
 func billingErrand(name string, charge func(errand, *saga.Effects), more ...saga.Reaction[errand]) saga.Definition {
 	end := func(e errand, fx *saga.Effects) {
@@ -235,11 +239,11 @@ func billingErrand(name string, charge func(errand, *saga.Effects), more ...saga
 func (g *workGate) flows() []saga.Definition {
 	charge := func(e errand, fx *saga.Effects) {
 		to, c := e.work("charge", "")
-		fx.Send("charge", to, c)
+		fx.Send(e.ofPeriod("charge"), to, c)
 	}
 	undoCharge := func(e errand, fx *saga.Effects) {
 		to, c := e.work("charge", ".undo")
-		fx.Undo("charge", to, c)
+		fx.Undo(saga.Item("charge", fx.Item()), to, c)
 	}
 	sending := billingErrand("sending", charge,
 		saga.ReactReply(func(e errand, r saga.Reply, fx *saga.Effects) errand {
@@ -255,13 +259,13 @@ func (g *workGate) flows() []saga.Definition {
 			return e.saw("probe")
 		}),
 	)
-	calling := billingErrand("calling", func(_ errand, fx *saga.Effects) { fx.Call("charge") },
+	calling := billingErrand("calling", func(e errand, fx *saga.Effects) { fx.Call(e.ofPeriod("charge")) },
 		saga.ReactCall("charge", g.call, func(e errand, result int, fx *saga.Effects) errand { return e.saw("result", result, fx.Now()) }).
 			OnRefusal(func(e errand, code string, _ *saga.Effects) errand { return e.saw("refusal", code) }).
 			WithRetry(saga.Retry{Attempts: 2, Base: time.Millisecond}).WithUndo(saga.Call(g.call, nil)),
 		saga.ReactKey(errandKey[errandRejected](), func(e errand, _ saga.Event[errandRejected], fx *saga.Effects) errand {
 			if e.Periods > 0 {
-				fx.UndoCall("charge")
+				fx.UndoCall(e.ofPeriod("charge"))
 			}
 			return e
 		}),

@@ -39,7 +39,8 @@ func TestFlowCallInAnApp(t *testing.T) {
 	}
 	app := startSignup(t, saga.Define(saga.Flow[signup]{
 		Name: "signup", Version: 1, Events: CustomerType.Catalog(),
-		Start: saga.StartOn(func(e saga.Event[Registered]) signup { return signup{Customer: e.Payload.Customer} }),
+		Start:         saga.StartOn(func(e saga.Event[Registered]) signup { return signup{Customer: e.Payload.Customer} }),
+		Notifications: []string{"check"},
 		Reactions: []saga.Reaction[signup]{
 			saga.React(func(s signup, _ saga.Event[Registered], fx *saga.Effects) signup {
 				fx.Call("lookup")

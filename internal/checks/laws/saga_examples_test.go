@@ -29,8 +29,8 @@ func TestSagaReadersAgree(t *testing.T) {
 	payout := saga.Define(saga.Flow[state]{
 		Name: "payout", Version: 1, Events: apptest.Events, Start: start,
 		Reactions: []saga.Reaction[state]{saga.React(func(s state, _ saga.Event[apptest.Placed], fx *saga.Effects) state {
-			fx.Send("pay", "ann", sagaDecide{sagaRefuses})
-			fx.Send("pay", "bob", sagaDecide{})
+			fx.Send(saga.Item("pay", "ann"), "ann", sagaDecide{sagaRefuses})
+			fx.Send(saga.Item("pay", "bob"), "bob", sagaDecide{})
 			return s
 		})},
 	})
@@ -100,10 +100,8 @@ func TestSagaReadersAgree(t *testing.T) {
 		}
 	})
 	t.Run("an ending after a refused undo", func(t *testing.T) {
-		found, err := app.Findings(ctx)
-		suspected := slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-effect-left:careless" && f.Suspicion })
-		if !suspected || !strings.Contains(log.String(), "after a failed undo") {
-			t.Errorf("got the findings %v and %v, want a suspicion that is also logged", found, err)
+		if p := read("careless"); !p.Stuck {
+			t.Errorf("got %+v, want a stuck flow", p)
 		}
 	})
 	t.Run("equal delayed commands", func(t *testing.T) {

@@ -21,12 +21,12 @@ func (g *grocer) registerPayouts() {
 		return bus.Reply{}, g.provider.Call(ctx, grower, 1, "")
 	}, bus.WithoutKey())
 	g.app.Sagas(saga.Define(saga.Flow[payout]{
-		Name: "payout", Version: 1, Events: orderEvents,
-		Start: saga.StartOn(func(saga.Event[settled]) payout { return payout{} }),
+		Name: "payout", Version: 1, Events: orderEvents, Notifications: []string{},
+		Start: saga.StartOn(func(saga.Event[settled]) payout { return payout{} }).HoldSecond(),
 		Reactions: []saga.Reaction[payout]{
 			saga.React(func(p payout, _ saga.Event[settled], fx *saga.Effects) payout {
 				for _, grower := range growers {
-					fx.Send("pay", grower, pay{})
+					fx.Send(saga.Item("pay", grower), grower, pay{})
 				}
 				return p
 			}),

@@ -38,7 +38,7 @@ func (m *market) step(name string) saga.Command[basket] {
 func (m *market) basketSaga() saga.Definition {
 	return saga.Define(saga.Process[basket]{
 		Name: "basket", Version: 1, Events: orderEvents,
-		Start:         saga.StartOn(func(e saga.Event[placed]) basket { return basket{e.Stream.ID, e.Payload.Items} }),
+		Start:         saga.StartOn(func(e saga.Event[placed]) basket { return basket{e.Stream.ID, e.Payload.Items} }).HoldSecond(),
 		CancelOn:      inStream[withdrawn](),
 		CancelRefused: m.step("too-late"),
 		Steps: []saga.Step[basket]{
@@ -66,8 +66,8 @@ func (m *market) subscriptionFlow() saga.Definition {
 		return s
 	}
 	return saga.Define(saga.Flow[subscription]{
-		Name: "subscription", Version: 1, Events: orderEvents,
-		Start: saga.StartOn(func(e saga.Event[subscribed]) subscription { return subscription{ID: e.Stream.ID} }),
+		Name: "subscription", Version: 1, Events: orderEvents, Notifications: []string{"charge"},
+		Start: saga.StartOn(func(e saga.Event[subscribed]) subscription { return subscription{ID: e.Stream.ID} }).HoldSecond(),
 		Reactions: []saga.Reaction[subscription]{
 			saga.React(func(s subscription, _ saga.Event[subscribed], fx *saga.Effects) subscription { return next(s, fx) }),
 			saga.ReactTimer("due", next),
