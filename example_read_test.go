@@ -187,7 +187,7 @@ func ExampleApp_ExportHistory() {
 	daybook.Aggregate(app, OrderType)
 	// region nightly-history
 	app.Schedule(schedule.Job{
-		Name: "history", Cron: "30 2 * * *",
+		Name: "history", Cron: "30 2 * * *", Missed: schedule.Once,
 		Run: func(ctx context.Context, _ schedule.Firing) error {
 			_, err := app.ExportHistory(ctx, dir, 1)
 			return err

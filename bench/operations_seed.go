@@ -40,7 +40,7 @@ func tripApp(e *env, schema string) *daybook.App {
 		Name: "failing", Version: 1, Events: tripEvents, StoreSchema: schema,
 		Handlers: []projection.Handler{projection.Handle(func(context.Context, pgx.Tx, projection.Event[booked]) error { return errors.New("no fare") })},
 	})
-	app.Schedule(schedule.Job{Name: "report", Cron: "* * * * * *", Run: func(context.Context, schedule.Firing) error { return nil }})
+	app.Schedule(schedule.Job{Name: "report", Cron: "* * * * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})
 	return app
 }
 

@@ -32,7 +32,7 @@ func TestFailedJobIsRunAgainPausedAndRemoved(t *testing.T) {
 	var repaired atomic.Bool
 	app := daybook.New(pool, daybook.Config{MaxConns: apptest.FewConns, Schedules: schedule.Config{Poll: 50 * time.Millisecond}})
 	t.Cleanup(app.Close)
-	app.Schedule(schedule.Job{Name: "report", Cron: "0 0 29 2 *", Attempts: 1, Run: func(ctx context.Context, f schedule.Firing) error {
+	app.Schedule(schedule.Job{Name: "report", Cron: "0 0 29 2 *", Missed: schedule.Once, Attempts: 1, Run: func(ctx context.Context, f schedule.Firing) error {
 		stream := eventstore.NewStreamID("report", f.Slot.Format("20060102150405"))
 		if _, err := app.Store().Append(ctx, eventstore.To(stream, eventstore.AnyVersion, eventstore.EventData{Type: "report.begun"})); err != nil || repaired.Load() {
 			return err

@@ -75,8 +75,8 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 		}
 	}
 	app.Schedule(
-		schedule.Job{Name: "restock-honey", Cron: "*/20 * * * * *", Run: restock("honey")},
-		schedule.Job{Name: "restock-lamps", Cron: "30 6 * * MON-FRI", Zone: "Europe/Berlin", Run: restock("lamp")})
+		schedule.Job{Name: "restock-honey", Cron: "*/20 * * * * *", Missed: schedule.Once, Run: restock("honey")},
+		schedule.Job{Name: "restock-lamps", Cron: "30 6 * * MON-FRI", Zone: "Europe/Berlin", Missed: schedule.Once, Run: restock("lamp")})
 }
 
 // instantProvider simulates a payment provider whose webhook arrives before its response.

@@ -69,7 +69,7 @@ func startLongNames(t *testing.T, repaired *atomic.Bool) (*browser, *daybook.App
 	}))
 	app.Project(projection.View[string, int]{Name: longName, Version: 1, Events: events,
 		Folds: []projection.Fold[string, int]{projection.On(projection.ByStream, func(int, projection.Event[handedOver]) int { panic(errLong) })}})
-	app.Schedule(schedule.Job{Name: longName, Cron: "* * * * * *", Run: func(context.Context, schedule.Firing) error { return fail() }})
+	app.Schedule(schedule.Job{Name: longName, Cron: "* * * * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return fail() }})
 	check(t, app.Migrate(t.Context()))
 	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 

@@ -41,9 +41,9 @@ func TestChangedDefinitionLosesNoDueSlot(t *testing.T) {
 		{"back", Job{Cron: two, Missed: All}, Job{Cron: one, Missed: All}, "1 25 50 73"},
 		{"rare", Job{Cron: "0 0 1 6 *", Missed: All}, Job{Cron: two, Missed: All}, "1 25 74"},
 		{"zone", Job{Cron: one, Missed: All}, Job{Cron: one, Zone: "America/New_York", Missed: All}, "1 25 49 78"},
-		{"once", Job{Cron: two}, Job{Cron: "0 0 1 6 *"}, "1:missed 25:missed 50"},
-		{"late", Job{Cron: two}, Job{Cron: two, Missed: All, TooLate: 70 * time.Hour}, "1:missed 25 50 74"},
-		{"tenants", Job{Cron: two, Tenants: tenants}, Job{Cron: two, Missed: All, Tenants: tenants}, "a1 a25 a50 a74 b1 b25 b50 b74"},
+		{"once", Job{Cron: two, Missed: Once}, Job{Cron: "0 0 1 6 *", Missed: Once}, "1:missed 25:missed 50"},
+		{"late", Job{Cron: two, Missed: Once}, Job{Cron: two, Missed: All, TooLate: 70 * time.Hour}, "1:missed 25 50 74"},
+		{"tenants", Job{Cron: two, Missed: Once, Tenants: tenants}, Job{Cron: two, Missed: All, Tenants: tenants}, "a1 a25 a50 a74 b1 b25 b50 b74"},
 	}
 	w.exec(`CREATE TABLE ran (nth serial, job text, tenant text, slot timestamptz)`)
 	run := func(ctx context.Context, f Firing) error {
@@ -106,7 +106,7 @@ func TestChangedDefinitionReachesTenantsThatAreListedLater(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var listed atomic.Pointer[[]string]
-	job := Job{Name: "bill", Cron: "0 1 * * *", Run: (&callLog{}).run, Tenants: func(context.Context) ([]string, error) {
+	job := Job{Name: "bill", Cron: "0 1 * * *", Missed: Once, Run: (&callLog{}).run, Tenants: func(context.Context) ([]string, error) {
 		if list := listed.Load(); list != nil {
 			return *list, nil
 		}

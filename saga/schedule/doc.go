@@ -6,7 +6,7 @@
 //
 //	app := daybook.New(pool, daybook.Config{})
 //	app.Schedule(schedule.Job{
-//		Name: "nightly-report", Cron: "30 2 * * *", Zone: "Europe/Berlin",
+//		Name: "nightly-report", Cron: "30 2 * * *", Zone: "Europe/Berlin", Missed: schedule.Once,
 //		Run: func(ctx context.Context, f schedule.Firing) error {
 //			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 //				if err := writeReport(ctx, tx, f.Slot); err != nil {

@@ -16,7 +16,7 @@ import (
 func Example() {
 	register := func(app *daybook.App) {
 		app.Schedule(schedule.Job{
-			Name: "nightly-report", Cron: "30 2 * * *", Zone: "Europe/Berlin",
+			Name: "nightly-report", Cron: "30 2 * * *", Zone: "Europe/Berlin", Missed: schedule.Once,
 			Run: func(_ context.Context, f schedule.Firing) error {
 				fmt.Println("report of", f.Slot.UTC())
 				return nil

@@ -46,7 +46,7 @@ func Example_withoutApp() {
 		}
 		// region job
 		nightlyReport := schedule.Job{
-			Name: "nightly-report", Cron: "30 2 * * *", Zone: "Europe/Berlin", TooLate: 12 * time.Hour,
+			Name: "nightly-report", Cron: "30 2 * * *", Zone: "Europe/Berlin", Missed: schedule.Once, TooLate: 12 * time.Hour,
 			Run: func(ctx context.Context, f schedule.Firing) error {
 				return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 					if _, err := tx.Exec(ctx, "INSERT INTO reports VALUES ($1)", f.Slot); err != nil {
@@ -104,7 +104,7 @@ func Example_withoutApp() {
 func ExampleFiring_Save() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		letters := schedule.Job{
-			Name: "letters", Cron: "* * * * * *", RetryBase: time.Millisecond,
+			Name: "letters", Cron: "* * * * * *", Missed: schedule.Once, RetryBase: time.Millisecond,
 			Run: func(ctx context.Context, f schedule.Firing) error {
 				var sent int
 				_, _ = fmt.Sscan(string(f.Progress()), &sent)

@@ -17,7 +17,7 @@ func TestFailingJobIsRetried(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	w.start(w.runner(w.config(), Job{Name: "bad", Cron: "* * * * *", Attempts: 3, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(_ context.Context, f Firing) error {
+	w.start(w.runner(w.config(), Job{Name: "bad", Cron: "* * * * *", Missed: Once, Attempts: 3, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(_ context.Context, f Firing) error {
 		seen.record(f)
 		switch {
 		case f.Slot == at(time.Minute) && f.Attempt == 2:
@@ -59,7 +59,7 @@ func TestFailingJobIsRetried(t *testing.T) {
 func TestTimeout(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	w.start(w.runner(w.config(), Job{Name: "slow", Cron: "* * * * *", Attempts: 1, Timeout: 30 * time.Millisecond, Run: func(ctx context.Context, _ Firing) error {
+	w.start(w.runner(w.config(), Job{Name: "slow", Cron: "* * * * *", Missed: Once, Attempts: 1, Timeout: 30 * time.Millisecond, Run: func(ctx context.Context, _ Firing) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}}))
@@ -79,7 +79,7 @@ func TestShutdown(t *testing.T) {
 	w := newFixture(t)
 	began := make(chan Firing, 2)
 	var again atomic.Bool
-	r := w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Attempts: 1, Run: func(ctx context.Context, f Firing) error {
+	r := w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: Once, Attempts: 1, Run: func(ctx context.Context, f Firing) error {
 		began <- f
 		if again.Load() {
 			return nil
@@ -115,11 +115,11 @@ func TestWaitingFiringBecomesTooLate(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	job := Job{Name: "late", Cron: "0 2 * * *", TooLate: time.Hour, Run: seen.run}
-	stop := w.start(w.runner(w.config(), job, Job{Name: "other", Cron: "0 2 * * *", Run: seen.run}))
+	job := Job{Name: "late", Cron: "0 2 * * *", Missed: Once, TooLate: time.Hour, Run: seen.run}
+	stop := w.start(w.runner(w.config(), job, Job{Name: "other", Cron: "0 2 * * *", Missed: Once, Run: seen.run}))
 	w.waitForSchedules(2)
 	stop()
-	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 2 * * *", Run: seen.run}))
+	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 2 * * *", Missed: Once, Run: seen.run}))
 	w.exec(`UPDATE daybook.schedules SET seen_at = $1`, at(2*time.Hour))
 	w.clock.set(at(2 * time.Hour))
 	w.eventually("the firing waits for a worker", func() bool { return w.slotStates("late") == "7200:waiting" && w.slotStates("other") == "7200:done" })
@@ -141,8 +141,8 @@ func TestChangedAndOrphanedJob(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	daily := Job{Name: "report", Cron: "0 2 * * *", Run: seen.run}
-	stop := w.start(w.runner(w.config(), daily, Job{Name: "other", Cron: "0 0 1 1 *", Run: seen.run}))
+	daily := Job{Name: "report", Cron: "0 2 * * *", Missed: Once, Run: seen.run}
+	stop := w.start(w.runner(w.config(), daily, Job{Name: "other", Cron: "0 0 1 1 *", Missed: Once, Run: seen.run}))
 	w.waitForSchedules(2)
 	stop()
 	w.clock.set(at(time.Hour))
@@ -156,7 +156,7 @@ func TestChangedAndOrphanedJob(t *testing.T) {
 	stop()
 	// The job is removed from the code, while a runner for another job keeps handling ticks.
 	w.clock.set(at(3 * time.Hour))
-	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 0 1 1 *", Run: seen.run}))
+	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 0 1 1 *", Missed: Once, Run: seen.run}))
 	w.eventually("the orphaned schedule's tick is deleted", func() bool {
 		return !queryValue[bool](w, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue = 'schedules' AND name = 'report/')`)
 	})
@@ -181,7 +181,7 @@ func TestTenants(t *testing.T) {
 	var seen callLog
 	var list atomic.Pointer[[]string]
 	list.Store(&[]string{"ada", ""})
-	w.start(w.runner(w.config(), Job{Name: "bill", Cron: "0 * * * *", Run: seen.run, Tenants: func(context.Context) ([]string, error) {
+	w.start(w.runner(w.config(), Job{Name: "bill", Cron: "0 * * * *", Missed: Once, Run: seen.run, Tenants: func(context.Context) ([]string, error) {
 		if l := list.Load(); l != nil {
 			return *l, nil
 		}
@@ -216,7 +216,7 @@ func TestRunFailsWithoutSchema(t *testing.T) {
 	w := newFixture(t)
 	cfg := w.config()
 	cfg.Schema = "elsewhere"
-	r := w.runner(cfg, Job{Name: "report", Cron: "0 2 * * *", Run: (&callLog{}).run})
+	r := w.runner(cfg, Job{Name: "report", Cron: "0 2 * * *", Missed: Once, Run: (&callLog{}).run})
 	if err := r.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "migrate it") {
 		t.Errorf("Run: got %v, want advice to migrate", err)
 	}
@@ -252,7 +252,7 @@ func TestCrashesUseUpAttempts(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	job := Job{Name: "deadly", Cron: "0 2 * * *", Attempts: 3, Run: seen.run}
+	job := Job{Name: "deadly", Cron: "0 2 * * *", Missed: Once, Attempts: 3, Run: seen.run}
 	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, attempt, failures, token, owner, started_at) VALUES ('deadly', '', $1, 'running', 3, 2, 7, 'gone', $1)`, epoch)
 	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('schedule:deadly', $2, $1, $1)`, epoch, jobtimer.FiringName("", epoch))
 	w.start(w.runner(w.config(), job))

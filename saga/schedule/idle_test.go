@@ -17,7 +17,7 @@ func TestIdleSchedulesAreNotRewritten(t *testing.T) {
 	cfg := w.config()
 	cfg.Clock = nil
 	r := w.runner(cfg, Job{
-		Name: "bill", Cron: "0 0 * * *", Run: new(callLog).run, Tenants: func(context.Context) ([]string, error) { return tenants, nil },
+		Name: "bill", Cron: "0 0 * * *", Missed: Once, Run: new(callLog).run, Tenants: func(context.Context) ([]string, error) { return tenants, nil },
 	})
 	// refresh ages all rows, and returns how many of them a refresh then writes, and the tenants that are orphaned.
 	refresh := func(age time.Duration) (written int, orphaned []string) {

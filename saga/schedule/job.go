@@ -18,7 +18,7 @@ import (
 type Missed string
 
 const (
-	// Once runs only the latest overdue slot, however late, unless Job.TooLate is set. It is the default.
+	// Once runs only the latest overdue slot, however late, unless Job.TooLate is set.
 	Once Missed = "once"
 	// Skip runs the latest overdue slot only if it is at most Job.TooLate old, by default one minute.
 	Skip Missed = "skip"
@@ -76,7 +76,8 @@ type Job struct {
 	// Zone is an IANA time zone, such as "Europe/Berlin". The package embeds [time/tzdata] for systems without zone
 	// data. Default "UTC".
 	Zone string
-	// Missed is the policy for slots that could not start on time. Default [Once].
+	// Missed is the policy for slots that could not start on time. It is required: use [All] if each slot has work of its
+	// own, such as a day's interest, and [Once] if a run makes up for earlier ones.
 	Missed Missed
 	// TooLate is the maximum delay with which a slot may start. A slot that is later is recorded as missed. Default: no
 	// limit, or one minute with [Skip].
@@ -124,7 +125,7 @@ func (j Job) check() (checkedJob, error) {
 		f.Addf("Name: is invalid: use 1 to %d letters, digits, dashes, dots and underscores", maxNameBytes)
 	}
 	checked := checkedJob{Job: j, policy: retry.Policy{Attempts: j.Attempts, Base: j.RetryBase, Cap: j.RetryCap}}
-	checked.Zone, checked.Missed, checked.Overlap = cmp.Or(j.Zone, "UTC"), cmp.Or(j.Missed, Once), cmp.Or(j.Overlap, Forbid)
+	checked.Zone, checked.Overlap = cmp.Or(j.Zone, "UTC"), cmp.Or(j.Overlap, Forbid)
 	checked.Timeout, checked.Workers = cmp.Or(j.Timeout, defaultTimeout), cmp.Or(j.Workers, defaultWorkers)
 	var err error
 	if checked.calendar, err = parseCalendar(j.Cron, checked.Zone); err != nil {
@@ -132,7 +133,14 @@ func (j Job) check() (checkedJob, error) {
 	} else if _, err := checked.calendar.forTenant(j.Name, "").next(validationStart); err != nil {
 		f.Addf("Cron: %q: never matches: write a day that exists", j.Cron)
 	}
-	f.Require(checked.Missed == Once || checked.Missed == Skip || checked.Missed == All, "Missed: %q: is not known: use Once, Skip or All", j.Missed)
+	switch j.Missed {
+	case Once, Skip, All:
+	case "":
+		f.Addf("Missed: is not set: write Missed: schedule.All to run every slot that an outage has missed, " +
+			"schedule.Once to run only the latest, or schedule.Skip to run none that is late")
+	default:
+		f.Addf("Missed: %q: is not known: use Once, Skip or All", j.Missed)
+	}
 	f.Require(checked.Overlap == Forbid || checked.Overlap == Allow || checked.Overlap == Replace, "Overlap: %q: is not known: use Forbid, Allow or Replace", j.Overlap)
 	if checked.Missed == All && checked.Overlap == Replace {
 		f.Addf("Overlap: %q: contradicts Missed %q, because each overdue slot would replace the previous one: use Once or Forbid", Replace, All)

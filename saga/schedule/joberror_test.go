@@ -17,7 +17,7 @@ func TestJobErrorIsNoOutage(t *testing.T) {
 	for name, err := range map[string]error{
 		"eof": io.EOF, "net": &net.DNSError{Err: "no such host"}, "canceled": context.Canceled, "other": &pgconn.PgError{Code: "57P01"},
 	} {
-		jobs = append(jobs, Job{Name: name, Cron: "* * * * *", Attempts: 1, Run: func(context.Context, Firing) error { return err }})
+		jobs = append(jobs, Job{Name: name, Cron: "* * * * *", Missed: Once, Attempts: 1, Run: func(context.Context, Firing) error { return err }})
 	}
 	w.start(w.runner(w.config(), jobs...))
 	w.waitForSchedules(len(jobs))

@@ -48,10 +48,10 @@ func TestPauseOutlastsDeploymentsAndResumeAppliesMissed(t *testing.T) {
 	w := newFixture(t)
 	var calls callLog
 	jobs := []Job{
-		{Name: "once", Cron: "* * * * *", Run: calls.run},
+		{Name: "once", Cron: "* * * * *", Missed: Once, Run: calls.run},
 		{Name: "all", Cron: "* * * * *", Missed: All, Run: calls.run},
 		{Name: "skip", Cron: "* * * * *", Missed: Skip, TooLate: time.Second, Run: calls.run},
-		{Name: "changed", Cron: "0 0 1 6 *", Run: calls.run},
+		{Name: "changed", Cron: "0 0 1 6 *", Missed: Once, Run: calls.run},
 	}
 	stop := w.start(w.runner(w.config(), jobs...))
 	w.waitForSchedules(len(jobs))
@@ -62,7 +62,7 @@ func TestPauseOutlastsDeploymentsAndResumeAppliesMissed(t *testing.T) {
 	stop()
 
 	jobs[3].Cron = "*/2 * * * *"
-	w.start(w.runner(w.config(), append(jobs, Job{Name: "other", Cron: "* * * * *", Run: calls.run})...))
+	w.start(w.runner(w.config(), append(jobs, Job{Name: "other", Cron: "* * * * *", Missed: Once, Run: calls.run})...))
 	w.waitForSchedules(len(jobs) + 1)
 	w.clock.set(at(150 * time.Second))
 	w.waitUntilIdle()
@@ -95,7 +95,7 @@ func TestPauseOfAJobCoversWaitingRunsAndLaterTenants(t *testing.T) {
 	tenants.Store(&[]string{"a", "b"})
 	release := make(chan struct{})
 	w.start(w.runner(w.config(), Job{
-		Name: "mail", Cron: "* * * * *", Workers: 1,
+		Name: "mail", Cron: "* * * * *", Missed: Once, Workers: 1,
 		Tenants: func(context.Context) ([]string, error) { return *tenants.Load(), nil },
 		Run: func(ctx context.Context, f Firing) error {
 			calls.record(f)
@@ -161,7 +161,7 @@ func TestRequestedRunsObeyOverlap(t *testing.T) {
 	release := make(chan struct{})
 	var jobs []Job
 	for _, overlap := range []Overlap{Forbid, Allow, Replace} {
-		jobs = append(jobs, Job{Name: string(overlap), Cron: "* * * * *", Overlap: overlap, TooLate: 10 * time.Second, Run: func(ctx context.Context, f Firing) error {
+		jobs = append(jobs, Job{Name: string(overlap), Cron: "* * * * *", Missed: Once, Overlap: overlap, TooLate: 10 * time.Second, Run: func(ctx context.Context, f Firing) error {
 			calls.record(f)
 			select {
 			case <-release:
@@ -217,7 +217,7 @@ func TestEachRunIsCountedOnce(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	job := func(name string, run func(context.Context, Firing) error) Job {
-		return Job{Name: name, Cron: "* * * * *", Attempts: 2, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: run}
+		return Job{Name: name, Cron: "* * * * *", Missed: Once, Attempts: 2, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: run}
 	}
 	jobs := []Job{
 		job("slow", func(ctx context.Context, _ Firing) error {

@@ -72,7 +72,7 @@ func TestOverlapAllow(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	l := newBlockingJob()
-	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Overlap: Allow, Run: l.run}))
+	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: Once, Overlap: Allow, Run: l.run}))
 	w.waitForSchedules(1)
 	for n := range 3 {
 		w.clock.step(60 * time.Second)
@@ -96,7 +96,7 @@ func TestOverlapReplace(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	l := newBlockingJob()
-	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Overlap: Replace, Run: l.run}))
+	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: Once, Overlap: Replace, Run: l.run}))
 	w.waitForSchedules(1)
 	w.clock.step(60 * time.Second)
 	first := receive(t, "the first firing starts", l.began)
@@ -132,7 +132,7 @@ func TestReplaceHungFiring(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	release, began := make(chan struct{}), make(chan Firing, 10)
-	w.start(w.runner(w.config(), Job{Name: "deaf", Cron: "* * * * *", Overlap: Replace, Run: func(_ context.Context, f Firing) error {
+	w.start(w.runner(w.config(), Job{Name: "deaf", Cron: "* * * * *", Missed: Once, Overlap: Replace, Run: func(_ context.Context, f Firing) error {
 		if began <- f; f.Slot == at(time.Minute) {
 			<-release
 		}
@@ -206,14 +206,14 @@ func TestTakeoverWithProgress(t *testing.T) {
 	}
 	cfg := w.config()
 	cfg.Lease, cfg.Clock = 30*time.Second, frozen.time
-	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Run: work(3)}))
+	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Missed: Once, Run: work(3)}))
 	w.waitForSchedules(1)
 	frozen.step(60 * time.Second)
 	receive(t, "the first process freezes", done)
 	cfg.Clock = w.clock.time
 	w.clock.set(at(85 * time.Second))
 	var second callLog
-	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Run: func(ctx context.Context, f Firing) error {
+	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Missed: Once, Run: func(ctx context.Context, f Firing) error {
 		second.record(f)
 		return work(0)(ctx, f)
 	}}))

@@ -91,7 +91,7 @@ func TestSlotsFireOnceWithSkewedClocks(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	job := Job{Name: "minutely", Cron: "* * * * *", Run: seen.run}
+	job := Job{Name: "minutely", Cron: "* * * * *", Missed: Once, Run: seen.run}
 	w.clock.set(at(30 * time.Second))
 	for _, off := range []time.Duration{-5 * time.Second, 0, 5 * time.Second} {
 		cfg := w.config()
@@ -120,7 +120,7 @@ func TestSlotsFireOnceWithSkewedClocks(t *testing.T) {
 func TestRunnerRestarts(t *testing.T) { // not parallel, because it counts goroutines
 	w := newFixture(t)
 	var seen callLog
-	r := w.runner(w.config(), Job{Name: "secondly", Cron: "* * * * * *", Run: seen.run})
+	r := w.runner(w.config(), Job{Name: "secondly", Cron: "* * * * * *", Missed: Once, Run: seen.run})
 	goroutinesEnd := livetest.Goroutines(t)
 	for range 6 {
 		stop := w.start(r)
@@ -147,10 +147,10 @@ func TestRollingDeploy(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var old, fresh callLog
-	known := Job{Name: "known", Cron: "* * * * *", Run: old.run}
+	known := Job{Name: "known", Cron: "* * * * *", Missed: Once, Run: old.run}
 	w.start(w.runner(w.config(), known))
 	w.waitForSchedules(1)
-	deployed := []Job{{Name: "known", Cron: "* * * * *", Run: fresh.run}, {Name: "added", Cron: "* * * * *", Run: fresh.run}}
+	deployed := []Job{{Name: "known", Cron: "* * * * *", Missed: Once, Run: fresh.run}, {Name: "added", Cron: "* * * * *", Missed: Once, Run: fresh.run}}
 	stop := w.start(w.runner(w.config(), deployed...))
 	w.waitForSchedules(2)
 	w.clock.step(61 * time.Second)
@@ -176,12 +176,12 @@ func TestHungJobDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	release := make(chan struct{})
-	hung := Job{Name: "hung", Cron: "* * * * *", Timeout: 20 * time.Millisecond, Run: func(context.Context, Firing) error {
+	hung := Job{Name: "hung", Cron: "* * * * *", Missed: Once, Timeout: 20 * time.Millisecond, Run: func(context.Context, Firing) error {
 		<-release
 		return nil
 	}}
 	var seen callLog
-	others := Job{Name: "other", Cron: "* * * * *", Tenants: numberedTenants(100), Run: seen.run}
+	others := Job{Name: "other", Cron: "* * * * *", Missed: Once, Tenants: numberedTenants(100), Run: seen.run}
 	cfg := w.config()
 	cfg.beginTimeout = 2 * time.Second
 	r := w.runner(cfg, hung, others)
@@ -223,7 +223,7 @@ func TestFiveRunners(t *testing.T) {
 	w := newFixture(t)
 	var seen callLog
 	for range 5 {
-		w.start(w.runner(w.config(), Job{Name: "one", Cron: "30 2 * * *", Run: seen.run}, Job{Name: "each", Cron: "H 3 * * *", Tenants: numberedTenants(50), Run: seen.run}))
+		w.start(w.runner(w.config(), Job{Name: "one", Cron: "30 2 * * *", Missed: Once, Run: seen.run}, Job{Name: "each", Cron: "H 3 * * *", Missed: Once, Tenants: numberedTenants(50), Run: seen.run}))
 	}
 	w.waitForSchedules(51)
 	w.clock.set(at(2*time.Hour + 30*time.Minute))

@@ -109,7 +109,7 @@ func TestSummarizeReportsFailedJob(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	job := func(name string, err error) Job {
-		return Job{Name: name, Cron: "* * * * * *", Zone: "UTC", Attempts: 1, Run: func(context.Context, Firing) error { return err }}
+		return Job{Name: name, Cron: "* * * * * *", Zone: "UTC", Missed: Once, Attempts: 1, Run: func(context.Context, Firing) error { return err }}
 	}
 	w.start(w.runner(w.config(), job("good", nil), job("bad", errors.New("no"))))
 	w.waitForSchedules(2)

@@ -123,7 +123,7 @@ func TestAdvanceFiresTimersAndJobsInOrder(t *testing.T) {
 				return nil
 			}),
 		)
-		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Run: func(ctx context.Context, f schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Missed: schedule.Once, Run: func(ctx context.Context, f schedule.Firing) error {
 			l.note("job")
 			_, err := daily.Advance(ctx, app.Store(), f.Slot)
 			return err
@@ -180,7 +180,7 @@ func TestAdvanceRunsRetriesAndDeadlinesInOrder(t *testing.T) {
 						Retry: saga.Retry{Attempts: 9}, Deadline: 50 * time.Minute,
 					}},
 				}))
-				app.Schedule(schedule.Job{Name: "flaky", Cron: "0 2 * * *", Run: func(context.Context, schedule.Firing) error {
+				app.Schedule(schedule.Job{Name: "flaky", Cron: "0 2 * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error {
 					if jobAttempts.Add(1) < 3 {
 						return down
 					}
@@ -209,7 +209,7 @@ func TestAdvanceRunsTheJobsOfANewTenant(t *testing.T) {
 	t.Parallel()
 	l := &timeline{start: futureStart}
 	app := l.run(t, daybook.Config{Tenants: true, MaxConns: apptest.FewConns}, func(app *daybook.App) {
-		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", EveryTenant: true, Run: func(_ context.Context, f schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Missed: schedule.Once, EveryTenant: true, Run: func(_ context.Context, f schedule.Firing) error {
 			l.note(f.Tenant)
 			return nil
 		}})

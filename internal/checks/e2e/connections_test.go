@@ -80,7 +80,7 @@ func TestLockedSchedulesDoNotBlockTheSharedConnection(t *testing.T) {
 	livetest.Exec(t, tx, "LOCK TABLE daybook.schedules IN EXCLUSIVE MODE")
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
 		apptest.RegisterShop(app)
-		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Run: func(context.Context, schedule.Firing) error { return nil }})
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})
 	}))
 	livetest.Until(t, pool, "registration waits", "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation')")
 	apptest.PlaceOrder(t, app, "1")

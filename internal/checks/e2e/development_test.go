@@ -389,7 +389,7 @@ func TestDevelopmentRetiresWhatIsGone(t *testing.T) {
 		app.Sagas(apptest.CheckoutSaga("checkout", 1))
 		app.Publish("orders", channel)
 		app.Inbox(channel, inbox.Config{Name: "stock", Topic: "stock"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
-		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 3 1 1 *", Run: func(context.Context, schedule.Firing) error { return nil }})
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 3 1 1 *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})
 	}
 	unknownTables := projection.Projection{
 		Name: "undeclared", Version: 1, Events: apptest.Events,

@@ -294,7 +294,7 @@ var killerCases = map[string]killerCase{
 	}},
 	"job": {die: exitProcess, register: func(app *daybook.App, k killer) {
 		app.Schedule(schedule.Job{
-			Name: "killer", Cron: "* * * * * *", Tenants: func(context.Context) ([]string, error) { return killerOrders, nil },
+			Name: "killer", Cron: "* * * * * *", Missed: schedule.Once, Tenants: func(context.Context) ([]string, error) { return killerOrders, nil },
 			Run: func(_ context.Context, f schedule.Firing) error { return k.handle(f.Tenant) },
 		})
 	}, isolated: `SELECT bool_and(tenant = 'bad' AND error LIKE '%crashed%') FROM daybook.schedule_firings WHERE state = 'failed'`},

@@ -39,7 +39,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 	elsewhere.StoreSchema, unversioned.Version, unversioned.Inline = "other", 0, true
 	app.Project(apptest.OrderStatus, apptest.OrderStatus, nil, elsewhere, unversioned, apptest.StatusView("Bad Name"))
 	app.Sagas(apptest.Checkout, nil)
-	app.Schedule(schedule.Job{Name: "report", Cron: "daily"})
+	app.Schedule(schedule.Job{Name: "report", Cron: "daily", Missed: schedule.Once})
 	app.Publish("orders", (*apptest.Recorder)(nil))
 	app.Publish("commands", apptest.NewRecorder())
 	app.Publish("audit", apptest.NewRecorder())

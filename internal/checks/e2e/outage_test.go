@@ -79,7 +79,7 @@ func testOutageUsesNoAttempts(t *testing.T, code string) {
 				return err
 			}),
 		}})
-		app.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Attempts: 1, Run: func(ctx context.Context, _ schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Missed: schedule.Once, Attempts: 1, Run: func(ctx context.Context, _ schedule.Firing) error {
 			_, err := app.Send(ctx, "of-job", apptest.Ship{})
 			return err
 		}})
@@ -132,7 +132,7 @@ func TestErrorsOfOtherDatabasesUseAttempts(t *testing.T) {
 			}
 			return bus.Reply{}, err
 		}, bus.WithoutKey())
-		a.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Attempts: 1, Run: func(context.Context, schedule.Firing) error { return otherDatabaseErr }})
+		a.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Missed: schedule.Once, Attempts: 1, Run: func(context.Context, schedule.Firing) error { return otherDatabaseErr }})
 	})
 	enqueue := func(id string) func() bus.Operation {
 		operation, err := app.Enqueue(t.Context(), id, Charge{})

@@ -28,7 +28,7 @@ func TestPauseThatCannotCarryOverIsReported(t *testing.T) {
 		apptest.RegisterOrders(app)
 		app.Sagas(refundedOrder(1, "charge", new(atomic.Int64)), apptest.CheckoutSaga("checkout", 1))
 		app.Project(apptest.StatusView("status" + suffix))
-		app.Schedule(schedule.Job{Name: "report" + suffix, Cron: "0 3 1 1 *", Run: func(context.Context, schedule.Firing) error { return nil }})
+		app.Schedule(schedule.Job{Name: "report" + suffix, Cron: "0 3 1 1 *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})
 		handleWith[deliverHook](app, "hook"+suffix, func(context.Context) error { return nil })
 	}
 	stop := startUntilReplaced(t, apptest.New(t, pool, func(app *daybook.App) { register(app, "") }))

@@ -81,7 +81,7 @@ func TestClockDrivesTimersAndSchedules(t *testing.T) {
 		app.Project(apptest.OrderStatus)
 		app.Sagas(saga.After("ship-later", time.Hour, apptest.Events,
 			saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Ship) { return e.Stream.ID, apptest.Ship{} }), saga.Unless()))
-		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Run: func(context.Context, schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error {
 			fired.Add(1)
 			return nil
 		}})

@@ -149,7 +149,7 @@ func withMailer(name string, more ...projection.Handler) registration {
 
 func withNightlyJob(name string) registration {
 	return func(app *daybook.App) {
-		app.Schedule(schedule.Job{Name: name, Cron: "0 0 * * *", Run: func(context.Context, schedule.Firing) error { return nil }})
+		app.Schedule(schedule.Job{Name: name, Cron: "0 0 * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})
 	}
 }
 

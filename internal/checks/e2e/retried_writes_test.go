@@ -295,7 +295,7 @@ func TestWritesOfARetriedJobTakeEffectOnce(t *testing.T) {
 	}
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
 		a.register(app)
-		app.Schedule(schedule.Job{Name: "billing", Cron: "* * * * * *", Run: run})
+		app.Schedule(schedule.Job{Name: "billing", Cron: "* * * * * *", Missed: schedule.Once, Run: run})
 	})
 	awaitRow(t, app, "daybook.schedule_firings WHERE state = 'done'")
 	livetest.Until(t, app.Pool, "the commands finish", "SELECT bool_and(state = 'done') FROM daybook.operations")

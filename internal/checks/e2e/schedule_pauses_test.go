@@ -17,7 +17,7 @@ func TestJobTakesTheRequestedPauses(t *testing.T) {
 	t.Parallel()
 	var calls atomic.Int64
 	app := daybooktest.StartAt(t, time.Date(2027, time.March, 1, 0, 30, 0, 0, time.UTC), daybook.Config{}, func(app *daybook.App) {
-		app.Schedule(schedule.Job{Name: "report", Cron: "0 1 * * *", Run: func(context.Context, schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "report", Cron: "0 1 * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error {
 			if calls.Add(1) < 7 {
 				return bus.RetryAfter(10*time.Minute, errors.New("too many requests"))
 			}

@@ -147,7 +147,7 @@ func TestWorkersRecoverFromSilentConnections(t *testing.T) {
 	app.Inbox(broker, inbox.Config{Name: "mail", Topic: "orders"}, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		return see(ctx, tx, m.Type, m.Stream.ID)
 	})
-	app.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Run: func(context.Context, schedule.Firing) error {
+	app.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error {
 		lastFiring.Store(time.Now().UnixNano())
 		return nil
 	}})

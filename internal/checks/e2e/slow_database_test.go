@@ -119,7 +119,7 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 		}
 		app.Sagas(apptest.Checkout)
 		app.Publish("orders", broker)
-		app.Schedule(schedule.Job{Name: "tick", Cron: "*/5 * * * * *", Run: func(ctx context.Context, f schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "tick", Cron: "*/5 * * * * *", Missed: schedule.Once, Run: func(ctx context.Context, f schedule.Firing) error {
 			return f.Save(ctx, []byte("saved"))
 		}})
 	}

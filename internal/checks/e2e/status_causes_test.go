@@ -190,7 +190,7 @@ func TestFailedJobOfASuspendedTenantNeedsNoAttention(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	app := daybooktest.StartAt(t, time.Now(), daybook.Config{Tenants: true}, func(app *daybook.App) {
-		app.Schedule(schedule.Job{Name: "report", Cron: "0 * * * *", EveryTenant: true, Run: func(context.Context, schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "report", Cron: "0 * * * *", Missed: schedule.Once, EveryTenant: true, Run: func(context.Context, schedule.Firing) error {
 			return bus.Permanent(errors.New("no address"))
 		}})
 	})

@@ -338,7 +338,7 @@ func TestTraceOfTimersAndJobs(t *testing.T) {
 		apptest.RegisterOrders(app)
 		ship := saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Ship) { return e.Stream.ID, apptest.Ship{} })
 		app.Sagas(saga.After("soon", time.Minute, apptest.Events, ship, saga.Unless()), saga.After("late", 2*time.Hour, apptest.Events, ship, saga.Unless()))
-		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Run: func(ctx context.Context, _ schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 2 * * *", Missed: schedule.Once, Run: func(ctx context.Context, _ schedule.Firing) error {
 			_, err := app.Enqueue(ctx, "2", apptest.Ship{})
 			return err
 		}})

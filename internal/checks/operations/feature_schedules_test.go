@@ -28,7 +28,7 @@ var schedules = feature{
 			},
 		})
 		if s.Shard() == "s1" { // this job has no tenant, but reads the data of all
-			s.Schedule(schedule.Job{Name: "report", Cron: "0 0 * * *", Attempts: 1, Run: func(_ context.Context, f schedule.Firing) error {
+			s.Schedule(schedule.Job{Name: "report", Cron: "0 0 * * *", Missed: schedule.Once, Attempts: 1, Run: func(_ context.Context, f schedule.Firing) error {
 				if f.Slot.Equal(midnight) {
 					return errors.New("no report on " + markOf(firstTenant))
 				}

@@ -349,11 +349,11 @@ func TestSchedulesFollowTenants(t *testing.T) {
 	t.Parallel()
 	suspended := make(chan struct{})
 	f := newSagasFixture(t, "", func(f *sagasFixture) {
-		f.Schedule(schedule.Job{Name: "global", Cron: "* * * * * *", Run: func(ctx context.Context, _ schedule.Firing) error {
+		f.Schedule(schedule.Job{Name: "global", Cron: "* * * * * *", Missed: schedule.Once, Run: func(ctx context.Context, _ schedule.Firing) error {
 			f.record(ctx, "global", "")
 			return nil
 		}}, schedule.Job{
-			Name: "listed", Cron: "* * * * * *", Attempts: 1,
+			Name: "listed", Cron: "* * * * * *", Missed: schedule.Once, Attempts: 1,
 			Tenants: func(context.Context) ([]string, error) { return []string{"acme", "elsewhere"}, nil },
 			Run: func(ctx context.Context, firing schedule.Firing) error {
 				if f.record(ctx, "listed", firing.Slot.String()); len(f.keys("acme listed")) > 1 {
@@ -390,7 +390,7 @@ func TestSchedulesFollowTenants(t *testing.T) {
 	}
 
 	runner, err := schedule.NewRunner(newDatabase(t), schedule.Config{}, schedule.Job{
-		Name: "each", Cron: "* * * * *", EveryTenant: true, Run: func(context.Context, schedule.Firing) error { return nil },
+		Name: "each", Cron: "* * * * *", Missed: schedule.Once, EveryTenant: true, Run: func(context.Context, schedule.Firing) error { return nil },
 	})
 	livetest.Check(t, err)
 	if err := runner.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "the store has no tenants") {

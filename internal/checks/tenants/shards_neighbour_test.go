@@ -72,7 +72,7 @@ func TestWorkersWaitForAnotherShard(t *testing.T) {
 		if app.Shard() != "east" {
 			return
 		}
-		app.Schedule(schedule.Job{Name: "greet", Cron: "0 0 1 1 *", Attempts: 1, RetryBase: 50 * time.Millisecond, Run: func(ctx context.Context, _ schedule.Firing) error {
+		app.Schedule(schedule.Job{Name: "greet", Cron: "0 0 1 1 *", Missed: schedule.Once, Attempts: 1, RetryBase: 50 * time.Millisecond, Run: func(ctx context.Context, _ schedule.Firing) error {
 			return send(ctx, "far", "job")
 		}})
 		app.Inbox(broker, inbox.Config{Name: "mail", Topic: "mail", Attempts: 1, RetryBase: 10 * time.Millisecond}, func(ctx context.Context, _ pgx.Tx, m inbox.Message) error {

@@ -43,7 +43,7 @@ func TestShardsRefuseSharedRegistrations(t *testing.T) {
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	defer broker.Close()
 	job := func(name string) schedule.Job {
-		return schedule.Job{Name: name, Cron: "0 0 * * *", Run: func(context.Context, schedule.Firing) error { return nil }}
+		return schedule.Job{Name: name, Cron: "0 0 * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }}
 	}
 	addInbox := func(app *daybook.App) {
 		app.Inbox(broker, inbox.Config{Name: "crm", Topic: "crm"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })

@@ -106,7 +106,7 @@ func (t *teller) register() {
 	})))
 	t.app.Sagas(saga.FromBeginning(saga.After("interest", time.Hour, events,
 		saga.When(func(e saga.Event[opened]) (string, deposit) { return e.Stream.ID, deposit{e.Stream.ID, 10_000} }), saga.Unless(), saga.HoldSecond())))
-	t.app.Schedule(schedule.Job{Name: "fees", Cron: "* * * * * *", Run: func(ctx context.Context, _ schedule.Firing) error {
+	t.app.Schedule(schedule.Job{Name: "fees", Cron: "* * * * * *", Missed: schedule.Once, Run: func(ctx context.Context, _ schedule.Firing) error {
 		t.hold("job")
 		_, err := t.app.Send(ctx, "fees", open{})
 		return err
