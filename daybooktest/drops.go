@@ -18,13 +18,13 @@ const logDropsTimeout = 2 * time.Second
 
 // FailOnDrops makes the test fail, at its end, if a saga has dropped an answer. By
 // default that is only logged. An answer whose key still has no instance then counts as dropped. Config.Accept
-// exempts a saga that drops events on purpose. The findings saga-command-repeated, saga-effect-left,
-// saga-refusal-undeclared and saga-time-zero fail no test.
+// exempts a saga that drops events on purpose. The findings saga-command-repeated, saga-effect-left and
+// saga-refusal-undeclared fail no test.
 func (a *App) FailOnDrops(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
 		t.Helper()
-		exempt := []string{flow.CodeCommandRepeated, flow.CodeEffectLeft, flow.CodeRefusalUndeclared, flow.CodeTimeZero}
+		exempt := []string{flow.CodeCommandRepeated, flow.CodeEffectLeft, flow.CodeRefusalUndeclared}
 		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf, exempt...), a.failForEarlyAnswers(t)); err != nil {
 			t.Errorf("daybooktest: FailOnDrops: %v", err)
 		}

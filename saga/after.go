@@ -35,9 +35,9 @@ const afterEventTime = "after a time in the event"
 //	saga.After("expire-hold", 0, events, release, captured,
 //		saga.CountFrom(func(e saga.Event[HoldPlaced]) time.Time { return e.Payload.ExpiresAt }))
 //
-// The delay may then be zero, or negative for a reminder before that time. The function must be pure. If it returns the
-// zero time, or the delay has already passed, the command is sent at once. The suspicion saga-time-zero reports a zero
-// time; return a far time for "never". The time is read once, when the instance starts.
+// The delay may then be zero, or negative for a reminder before that time. The function must be pure. If the delay has
+// already passed, the command is sent at once. The zero time fails the reaction, so the event becomes a dead letter: return
+// [Never] for a command that is not to be sent. The time is read once, when the instance starts.
 func CountFrom[E any](at func(Event[E]) time.Time) AfterOption {
 	return AfterOption{from: &eventTime{event: reflect.TypeFor[E](), of: readEvent(at)}}
 }
@@ -100,6 +100,8 @@ func After(name string, d time.Duration, events *eventstore.Catalog, when Trigge
 	switch {
 	case when.multiple:
 		c.addError("", "use When", "a delayed command is one command, but WhenEach sends any number")
+	case when.refusals == holdRefusals:
+		c.addError("", "remove HoldRefusals, or use a Process", "the refusal of a delayed command is normal, because a cancelling event can come too late")
 	case from == nil && d <= 0:
 		c.addError("", "use a positive duration, or NewReactor", "the delay %v is not positive", d)
 	case from == nil:
@@ -227,12 +229,10 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 		Description: "sends " + describeCommand(d.Name, d.To),
 	}
 	if m.from != nil {
-		due, err := m.dueAt(in)
+		due, err := m.dueAt(ref, in)
 		if err != nil {
 			return nil, flow.Effects{}, err
 		}
-		from, _ := m.from.of(in.Payload, in.Event) // dueAt has returned its error
-		r.reportZeroTime(flow.ZeroDueTime, sendStep, from)
 		timer.After, timer.From = 0, due
 	}
 	r.setTimer(timer)
@@ -241,8 +241,11 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 
 // dueAt returns when the command of a start event is due by [CountFrom]. That is never before the event, so that the timer
 // waits for a cancelling event that was recorded with it.
-func (m *afterMachine) dueAt(in flow.Input) (time.Time, error) {
+func (m *afterMachine) dueAt(ref flow.Ref, in flow.Input) (time.Time, error) {
 	from, err := m.from.of(in.Payload, in.Event)
+	if err == nil && isZeroTime(from) {
+		err = zeroTimeError(ref, "CountFrom")
+	}
 	due := from.Add(m.delay)
 	if due.Before(in.Event.RecordedAt) {
 		due = in.Event.RecordedAt

@@ -230,7 +230,8 @@ func catchPanic(f func() error) (err error) {
 // particular order. The event is decoded when f runs, so upcasters and erasures apply.
 //
 // Errors are retried as for a [Call]. A call that finally fails becomes a dead letter, and a redrive repeats it with
-// the same key. A refusal is a normal result. The options that apply are [bus.WithLimit] and [bus.Receiver].
+// the same key. So does a refusal, unless you pass the definition to [IgnoreRefusals].
+// The options that apply are [bus.WithLimit] and [bus.Receiver].
 func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Context, Event[E], Invocation) error, opts ...bus.TypeOption) Definition {
 	c := &validator{saga: name, version: 1, catalog: events}
 	c.checkCommon()
@@ -260,6 +261,7 @@ func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Conte
 			return f(ctx, e, in)
 		})
 	}
+	c.asked = append(c.asked, callOnQuestion)
 	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types, Calls: []flow.Call{call}}, m.diagram)
 }
 

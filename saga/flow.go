@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"reflect"
 	"slices"
 	"time"
@@ -263,7 +262,7 @@ func (fx *Effects) Undo(name, to string, payload any) {
 }
 
 // After sets a timer that calls the [ReactTimer] of that name after d. It replaces any timer of the same name.
-// The duration until the zero time is negative, so that timer fires at once. The suspicion saga-time-zero reports it.
+// The duration until the zero time fails the reaction. For "never", set no timer, or pass the duration until [Never].
 func (fx *Effects) After(name string, d time.Duration) {
 	if len(fx.m.timers[name]) == 0 {
 		fx.fail(fmt.Errorf("saga: %s: timer %q: nothing reacts to it: add a ReactTimer", fx.i.Ref, name))
@@ -272,8 +271,10 @@ func (fx *Effects) After(name string, d time.Duration) {
 	if slices.ContainsFunc(fx.fx.Timers, func(t flow.Timer) bool { return t.Name == name }) {
 		fx.note("ignored", "", fmt.Sprintf("timer %q: the same reaction sets it again, so it fires only once", name))
 	}
-	if d == math.MinInt64 { // time.Time.Sub returns it for the zero time
-		fx.countGuess(flow.ZeroTimer, name)
+	if isUntilZeroTime(d) && checksTimes(fx.i) {
+		fx.fail(fmt.Errorf(`saga: %s: timer %q: its duration is that until the zero time: pass 0 for "at once"; `+
+			`for "never", set no timer, or pass the duration until saga.Never()`, fx.i.Ref, name))
+		return
 	}
 	fx.setTimer(flow.Timer{Name: name, After: max(0, d), Description: "reacts to " + name})
 }

@@ -32,6 +32,8 @@ type baseMachine struct {
 	stepNames []string                // the names of all steps, in order
 	state     *upcast.Chain
 
+	takesTimes bool // the definition computes a deadline or a timer
+
 	routes       []flow.Route
 	storedRoutes string // the value of [flow.RoutesExtra] for a new instance
 }
@@ -100,6 +102,9 @@ func (m *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance
 		return nil, err
 	}
 	i := newInstance(m.version, ref, in, data)
+	if m.takesTimes {
+		i.Extra[checksTimesExtra] = "1"
+	}
 	if m.storedRoutes != "" {
 		i.Extra[flow.RoutesExtra] = m.storedRoutes
 	}

@@ -38,7 +38,9 @@ func (t *transition) setDeadline(step *stepPlan) {
 
 func (t *transition) deadlineOf(step *stepPlan) time.Time {
 	at := step.deadlineAt(t.i.Data)
-	t.reportZeroTime(flow.ZeroDeadline, step.name, at)
+	if isZeroTime(at) && checksTimes(t.i) {
+		t.i.Extra[zeroDeadlineExtra] = step.name
+	}
 	return flow.Instant(at)
 }
 

@@ -22,7 +22,7 @@ func TestADeadlineFromTheState(t *testing.T) {
 	start(false, sagatest.StartedAt.Add(time.Hour)).ThenSends(marketReserve{"capture"}).
 		After(time.Hour - time.Second).ThenNothing().
 		After(time.Second).ThenCompensates("capture").ThenCompensated()
-	for _, past := range []time.Time{{}, sagatest.StartedAt.Add(-time.Hour), sagatest.StartedAt} {
+	for _, past := range []time.Time{sagatest.StartedAt.Add(-time.Hour), sagatest.StartedAt} {
 		start(false, past).ThenNothing().ThenCompensated()
 		start(true, past).ThenSends(marketCharge{}).ThenLeftOut("capture").
 			ThenState(marketOrder{Codes: []string{"capture " + saga.CodeDeadline}, Expiry: past})
@@ -43,7 +43,7 @@ func expiringWait(optional bool, before ...saga.Step[marketOrder]) saga.Definiti
 
 func TestAWaitWhoseDeadlineHasPassed(t *testing.T) {
 	t.Parallel()
-	placeMarketOrder(t, expiringWait(false), "a").ThenCompensated()
+	sagatest.For(t, expiringWait(false)).When(marketPlaced{map[string][]string{"a": nil}, sagatest.StartedAt.Add(-time.Hour)}).ThenCompensated()
 	answeredFirst := func(expiry time.Time) *sagatest.Scenario {
 		return sagatest.For(t, expiringWait(false)).When(marketAccepted{"a"}).When(marketPlaced{map[string][]string{"a": nil}, expiry})
 	}
@@ -74,7 +74,6 @@ func TestADelayFromTheEvent(t *testing.T) {
 		start(delay, sagatest.StartedAt.Add(3*time.Hour)).After(due - time.Second).ThenNothing().After(time.Second).ThenSends(marketRelease{"hold"})
 	}
 	start(0, sagatest.StartedAt.Add(-time.Hour)).ThenSends(marketRelease{"hold"})
-	start(0, time.Time{}).ThenSends(marketRelease{"hold"})
 }
 
 func TestARefusalAfterTheDeadlineDoesNotCount(t *testing.T) {

@@ -101,7 +101,7 @@ func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow
 		i.Extra[flow.NestingExtra] = m.storedNesting
 	}
 	t.note("started", "", in.Event.Type)
-	if err := cmp.Or(t.advance(), t.checkParts()); err != nil {
+	if err := cmp.Or(t.advance(), t.checkParts(), t.checkDeadlines()); err != nil {
 		return nil, flow.Effects{}, err
 	}
 	t.updateStuck()
@@ -134,7 +134,7 @@ func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.
 		err = t.resolveCancel()
 	}
 	if err == nil {
-		err = t.checkParts()
+		err = cmp.Or(t.checkParts(), t.checkDeadlines())
 	}
 	if err != nil {
 		return flow.Effects{}, err

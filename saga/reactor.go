@@ -13,6 +13,8 @@ import (
 // NewReactor defines a stateless saga that sends commands in reaction to events, once per event. This is also known as
 // choreography. If you need to wait for an outcome or to compensate, use a [Process].
 //
+// A command that is refused or finally fails becomes a dead letter. If refusals are normal, use [Trigger.IgnoreRefusals].
+//
 // A reactor has no versions. If you add an event type to it, deploy the change to every process before any event of
 // that type is appended.
 func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Definition {
@@ -22,14 +24,16 @@ func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Defini
 		c.addError("", "pass When or WhenEach", "the reactor has no triggers")
 	}
 	m := &reactorMachine{reader: reader{name: name, version: 1, catalog: events}, when: map[string][]Trigger{}}
-	for _, t := range when {
+	for n, t := range when {
 		c.checkTrigger("when", t)
 		if eventType, ok := m.typeName(t.event); ok {
 			m.when[eventType] = append(m.when[eventType], t)
+			c.askOfRefusals(n, t, eventType)
 		}
 	}
 	m.types = slices.Sorted(maps.Keys(m.when))
-	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types}, m.diagram)
+	holds := slices.ContainsFunc(when, func(t Trigger) bool { return t.refusals != ignoreRefusals })
+	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types, IgnoresRefusals: !holds}, m.diagram)
 }
 
 type reactorMachine struct {
@@ -63,8 +67,12 @@ func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, part 
 		send("", request)
 	}
 	for _, t := range m.when[e.Type] {
+		first := len(commands)
 		if err := t.build(part.Payload, e, send); err != nil {
 			return nil, err
+		}
+		for n := first; n < len(commands) && t.refusals == ignoreRefusals; n++ {
+			commands[n].Step = flow.RefusableStep
 		}
 	}
 	return commands, prepareErr

@@ -46,6 +46,7 @@ func (m *processMachine) routing() flow.Routing {
 func (m *baseMachine) Routes() []flow.Route { return m.routes }
 
 func (m *processMachine) collectRoutes() {
+	m.takesTimes = m.routing().DatedDeadlines
 	meanings := map[outcome]flow.Meaning{succeeded: flow.Succeeds, refused: flow.Refuses, failed: flow.Fails}
 	for _, step := range m.all {
 		for _, eventType := range slices.Sorted(maps.Keys(step.answers)) {
@@ -60,6 +61,7 @@ func (m *processMachine) collectRoutes() {
 }
 
 func (m *flowMachine) collectRoutes() {
+	m.takesTimes = len(m.timers) > 0
 	for _, eventType := range m.types {
 		_, starts := m.starts[eventType]
 		if byKey := len(m.byKey[eventType]) > 0; byKey || !starts {

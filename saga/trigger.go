@@ -11,6 +11,7 @@ type Trigger struct {
 	event    reflect.Type
 	payload  reflect.Type // nil for WhenEach, whose commands may have any type
 	multiple bool
+	refusals refusalMeaning
 	build    func(payload any, r *eventstore.RecordedEvent, send func(to string, command any)) error
 }
 

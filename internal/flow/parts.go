@@ -23,6 +23,8 @@ type Parts struct {
 	Routing    Routing
 	Outline    Outline // zero for a reactor
 	Questions  []Question
+	// IgnoresRefusals is set for a reactor that takes the refusal of any of its commands for a normal result.
+	IgnoresRefusals bool
 }
 
 // Start is the position from which a saga reads when it is first installed.

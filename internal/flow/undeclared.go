@@ -12,23 +12,16 @@ const (
 	CommandRepeated DropCause = "repeated"
 	RefusalFailed   DropCause = "refusal_failed"
 	RefusalUndone   DropCause = "refusal_undone"
-	ZeroDeadline    DropCause = "zero_deadline"
-	ZeroDueTime     DropCause = "zero_due_time"
-	ZeroTimer       DropCause = "zero_timer"
 )
 
 // The codes of the findings that guesses cause.
 const (
 	CodeCommandRepeated   = "saga-command-repeated"
 	CodeRefusalUndeclared = "saga-refusal-undeclared"
-	CodeTimeZero          = "saga-time-zero"
 )
 
 // countedGuess is the text of a suspicion. cause says what a saga has done, and has a verb for the steps.
 type countedGuess struct{ code, cause, remedy string }
-
-const zeroTimeRemedy = `for "never", return a far time, such as time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC); ` +
-	`for "at once", return a time that has passed, such as that of the start event`
 
 var countedGuesses = map[DropCause]countedGuess{
 	CommandRepeated: {
@@ -48,13 +41,6 @@ var countedGuesses = map[DropCause]countedGuess{
 		"has sent the undo of a refused step (%s), because the handler's error does not say whether it has had an effect",
 		"return the error with bus.Refuse if the handler has had no effect, and the step is not undone; " +
 			"return it with bus.Permanent if it may have had one, and the step is undone",
-	},
-	ZeroDeadline: {CodeTimeZero, "has let a deadline expire at once (%s), because DeadlineAt returned the zero time", zeroTimeRemedy},
-	ZeroDueTime:  {CodeTimeZero, "has made its command due at once (%s), because CountFrom returned the zero time", zeroTimeRemedy},
-	ZeroTimer: {
-		CodeTimeZero,
-		"has let a timer fire at once (%s), because Effects.After got the duration until the zero time",
-		`for "never", set no timer; for "at once", pass 0`,
 	},
 }
 

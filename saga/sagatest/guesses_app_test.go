@@ -45,7 +45,6 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 				replied(r, fx)
 				return s
 			}),
-			saga.ReactTimer("a/b", func(s talk, _ *saga.Effects) talk { return s }),
 		}})
 	}
 	cancelling := func(name string) saga.Definition {
@@ -56,9 +55,6 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 			fx.Complete()
 		})
 	}
-	mailing := flow("mailing", func(fx *saga.Effects) {
-		fx.After("a/b", time.Time{}.Sub(fx.Now()))
-	}, nil)
 	var log livetest.LogBuffer
 	cfg := daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns, Accept: []string{"saga-refusal-undeclared:accepted"}}
 	app := daybooktest.Start(t, cfg, func(app *daybook.App) {
@@ -75,7 +71,7 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 		})
 		daybook.Handle(app, "forget", func(context.Context, string, forget) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
 		app.Sagas(process("plain"), process("refuse"), process("permanent"), process("accepted"),
-			cancelling("plain-flow"), cancelling("refuse-flow"), cancelling("permanent-flow"), mailing)
+			cancelling("plain-flow"), cancelling("refuse-flow"), cancelling("permanent-flow"))
 	})
 	app.FailOnDrops(t)
 	for n := range 3 {
@@ -102,7 +98,6 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 		"saga-refusal-undeclared:accepted, debit; 3 times, true, true",
 		"saga-refusal-undeclared:plain, debit; 3 times, true, false",
 		"saga-refusal-undeclared:plain-flow, debit; 3 times, true, false",
-		"saga-time-zero:mailing, a/b; 3 times, true, false",
 	}
 	if !slices.Equal(listed, want) {
 		t.Errorf("got the findings %q, want %q", listed, want)

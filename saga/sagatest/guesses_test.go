@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/saga"
@@ -61,19 +60,5 @@ func TestUnmarkedErrorOfAHandlerIsLogged(t *testing.T) {
 		process.ThenCompensated()
 		ofProcess.wantOnce(c.logged, `saga "talk" has sent the undo of a refused step (first)`, "bus.Refuse", "bus.Permanent")
 		ofFlow.wantOnce(c.logged, `saga "talk" has taken a refusal for a failure, ReplyFailed (first)`, "bus.Refuse", "bus.Permanent")
-	}
-}
-
-func TestTimerForTheZeroTimeIsLogged(t *testing.T) {
-	t.Parallel()
-	for at, logged := range map[time.Time]bool{{}: true, sagatest.StartedAt.Add(-time.Hour): false} {
-		tb := &loggingTB{TB: t}
-		ends := saga.ReactTimer("expiry", func(s talk, fx *saga.Effects) talk {
-			fx.Complete()
-			return s
-		})
-		sagatest.For(tb, talkFlow(func(fx *saga.Effects) { fx.After("expiry", at.Sub(fx.Now())) }, nil, ends)).
-			Given(asked{}).After(time.Second).ThenCompleted()
-		tb.wantOnce(logged, `saga "talk" has let a timer fire at once (expiry)`)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 )
 
-// heldEvent is a start event that a manager would hold for an operator.
+// heldEvent is a start event, or a refused command of a reactor, that a manager would hold for an operator.
 type heldEvent struct {
 	flow.Input
 	why     string
@@ -15,7 +15,8 @@ type heldEvent struct {
 }
 
 // ThenHolds checks that the saga holds this start event for an operator, because its key is taken or its delayed command
-// has no target. A scenario fails if it leaves a held event unchecked.
+// has no target. For a reactor, it checks that this refused command is a dead letter. A scenario fails if it leaves
+// either unchecked.
 func (s *Scenario) ThenHolds(event any) *Scenario {
 	s.t.Helper()
 	for n := range s.held {
@@ -34,7 +35,7 @@ func (s *Scenario) WhenHeldStarts() *Scenario {
 	s.t.Helper()
 	const method = "WhenHeldStarts"
 	s.requireChecked(method)
-	if len(s.held) == 0 {
+	if len(s.held) == 0 || s.parts.Reactor != nil {
 		s.fatalf("%s: no event is held", method)
 	}
 	h := s.held[0]
@@ -45,6 +46,28 @@ func (s *Scenario) WhenHeldStarts() *Scenario {
 	s.held = s.held[1:]
 	s.begin(method, e.startKey, e.Input)
 	return s.After(0)
+}
+
+// WhenRefused lets the handler refuse a command that a reactor has sent. Unless its trigger ignores refusals, the command
+// becomes a dead letter, which [Scenario.ThenHolds] must check. Pass a [Call] for the call of a [saga.CallOn].
+func (s *Scenario) WhenRefused(command any) *Scenario {
+	s.t.Helper()
+	s.requireChecked("WhenRefused")
+	s.afterWhen = true
+	var first *sentCommand
+	for _, c := range s.commandsByID {
+		if s.parts.Reactor != nil && c.result == "" && gocmp.Equal(c.Payload, command, cmptest.Everything) && (first == nil || c.Intent < first.Intent) {
+			first = c
+		}
+	}
+	if first == nil {
+		s.fatalf("WhenRefused: a reactor has not sent %T%+[1]v: for a saga with instances, use WhenReply", command)
+	}
+	first.result = flow.ReplyRefused
+	if !s.parts.IgnoresRefusalOf(first.Step) {
+		s.held = append(s.held, heldEvent{Input: flow.Input{Payload: command}, why: "a refused command of the reactor is a dead letter: " + flow.RefusalRemedy})
+	}
+	return s
 }
 
 func (s *Scenario) hold(in flow.Input, cause flow.HoldCause, key string) {

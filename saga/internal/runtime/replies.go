@@ -60,15 +60,12 @@ type replyPlan struct {
 	events  []eventstore.RecordedEvent
 	replies []flow.Reply
 	ended   <-chan struct{} // see [consumer.Sole]
-
-	unheeded []commandResult // of a reactor or a delayed command
 }
 
 func (p *replyPlan) OwnsTransaction(ended <-chan struct{}) { p.ended = ended }
 
 func (p *replyPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
-	p.unheeded = nil
 	ids := make([]string, len(p.replies))
 	for i, r := range p.replies {
 		ids[i] = r.Command.String()
@@ -93,14 +90,16 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 			o.State = string(r.State)
 			p.origins[r.Command] = o
 			last[r.Command] = *r
-			if p.reactor != nil || p.newest.Kind() == "after" {
-				p.unheeded = append(p.unheeded, commandResult{o, *r})
-			}
 		default: // the command keeps its result, but the instance may have to undo it again
 			r = &flow.Reply{Command: r.Command, State: flow.ReplyFailed, Code: flow.CodeLate, Reason: cmp.Or(r.Reason, "its handler ran again"), At: r.At}
 		}
 		if p.reactor != nil && isResult && r.State == flow.ReplyFailed {
 			if err := p.reactorCommandFailed(ctx, tx, o, *r, &p.events[i]); err != nil {
+				return inputError(i, err)
+			}
+		}
+		if p.reactor != nil && isResult && r.State == flow.ReplyRefused {
+			if err := p.reactorCommandRefused(ctx, tx, o, *r, &p.events[i]); err != nil {
 				return inputError(i, err)
 			}
 		}
@@ -125,7 +124,6 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 }
 
 func (p *replyPlan) Committed() {
-	p.logRefusals(p.unheeded)
 	p.txn.Committed()
 	if len(p.sends) > 0 || slices.ContainsFunc(p.changed, func(inst *instance) bool { return len(inst.history) > 0 }) {
 		p.quietReplies.Store(0)
