@@ -56,7 +56,7 @@ func (c *contest) idleApp(ctx context.Context, tenants int) (*pgxpool.Pool, erro
 	c.atEnd(app.Close)
 	register(app)
 	app.Schedule(schedule.Job{
-		Name: "report", Cron: fmt.Sprintf("0 %d * * *", (time.Now().UTC().Hour()+12)%24), EveryTenant: true,
+		Name: "report", Cron: fmt.Sprintf("0 %d * * *", (time.Now().UTC().Hour()+12)%24), Missed: schedule.Once, EveryTenant: true,
 		Run: func(context.Context, schedule.Firing) error { return nil },
 	})
 	if err := app.Migrate(ctx); err != nil {
