@@ -45,6 +45,7 @@ type program struct {
 	personalField   bool // of each withdrawal
 	unexportedState bool
 	snapshots       bool
+	keepsFirst      bool                                // the start of a payout has KeepFirst
 	earlier         saga.EarlierAnswers                 // if it is set, a payout waits for its approval
 	children        bool                                // a payout has a child for each payee
 	broker          *apptest.Recorder                   // receives all events
@@ -172,7 +173,7 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		registerAccounts(b, accounts, func(a account) account { return a })
 		stateFolds = projection.StateOf(accounts)
 	}
-	registerPayroll(b.app, b.earlier, b.children, b.newIDs)
+	registerPayroll(b.app, b.earlier, b.children, b.newIDs, b.keepsFirst)
 	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, FromLog: p.fromLog, SharedIDs: p.sharedIDs, Events: events, Folds: folds}
 	if p.stateView {
 		b.balances.Events = nil
@@ -256,7 +257,7 @@ type approval struct{}
 
 var payrollEvents = eventstore.NewCatalog(eventstore.TypeOf[payroll]("payroll.ordered"), eventstore.TypeOf[approval]("approval.given"))
 
-func registerPayroll(app *daybook.App, earlier saga.EarlierAnswers, children, newIDs bool) {
+func registerPayroll(app *daybook.App, earlier saga.EarlierAnswers, children, newIDs, keepsFirst bool) {
 	var options []aggregate.HandleOption
 	if newIDs {
 		options = append(options, aggregate.NewID())
@@ -287,6 +288,9 @@ func registerPayroll(app *daybook.App, earlier saga.EarlierAnswers, children, ne
 		process.Steps = append(process.Steps, payInChildren())
 	} else {
 		process.Steps = append(process.Steps, payInTurn()...)
+	}
+	if keepsFirst {
+		process.Start = process.Start.KeepFirst()
 	}
 	app.Sagas(saga.Define(process))
 }

@@ -71,6 +71,7 @@ var choices = []choice{
 	{name: "new IDs", apply: func(p *program) { p.newIDs = true }},
 	{name: "earlier answers count", apply: func(p *program) { p.earlier = saga.CountEarlier }},
 	{name: "earlier answers are ignored", overrides: "earlier answers count", apply: func(p *program) { p.earlier = saga.IgnoreEarlier }},
+	{name: "first start is kept", apply: func(p *program) { p.keepsFirst = true }},
 	{name: "children", apply: func(p *program) { p.children = true }},
 	{name: "mirror", apply: func(p *program) { p.target = new(mirrortest.Target[string, account]) }},
 	{name: "relay", apply: func(p *program) { p.broker = apptest.NewRecorder() }},
