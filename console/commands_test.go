@@ -82,7 +82,7 @@ func TestCommandsAreCancelledAndDismissed(t *testing.T) {
 	d.act("command-cancel?id="+retrying, "sent by post").want(200)
 	d.await("command?id="+retrying, "Finished as cancelled").offers("")
 	d.await("command?id="+failed, "Dismiss")
-	d.act("command-cancel?id="+failed, "no longer needed").want(200, "Finished as dismissed")
+	d.act("command-cancel?id="+failed, "no longer needed").want(200, "Finished as dismissed", "Failed attempts 1")
 	d.get("activity").want(200, "sent by post done", "no longer needed done")
 }
 

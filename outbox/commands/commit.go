@@ -159,9 +159,7 @@ func finishArgs(finished []*entry) []any {
 		fractions[i], results[i], versions[i] = float32(fraction), append([]byte{}, res.value...), int64(res.version)
 		deadlines[i] = wire.DeadlineOf(c)
 		accepted[i] = e.event.RecordedAt
-		if res.state != bus.OperationFailed { // a failed operation can be reopened, and its copy has the count
-			failures[i] = int32(e.retry.failures)
-		}
+		failures[i] = int32(e.retry.failures)
 		if res.state != bus.OperationExpired && !e.began.IsZero() {
 			ages[i] = new(time.Since(e.began).Seconds())
 		}
