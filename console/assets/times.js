@@ -23,13 +23,23 @@ function localizeTimes(root) {
   }
 }
 
-// withOffset adds the reader's offset to a typed date or time that has none, because the server would read it as UTC.
+// typedTime captures the date, hour, minute, second and fraction of a time without an offset, and the name of its zone. It
+// must match every such form that the server takes.
+const typedTime = /^(\d{4}-\d\d-\d\d)(?:(?:T| +)(\d\d?):(\d\d)(?::(\d\d)([.,]\d+)?)? *([A-Z]+)?)?$/;
+
+// withOffset adds the reader's offset to a typed date or time that has none, because the server would read it as UTC. A time
+// that was copied from a page has the name of the reader's zone, which decides in the hour that a clock repeats. A time with
+// any other name stays as it is.
 function withOffset(text) {
-  const [, day, clock = "00:00"] = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d)?))?$/.exec(text.trim()) ?? [];
-  const minutes = -new Date(`${day}T${clock}`).getTimezoneOffset();
-  if (isNaN(minutes)) return text;
-  const offset = new Date(Math.abs(minutes) * 60000).toISOString().slice(11, 16);
-  return `${day}T${clock.padEnd(8, ":00")}${minutes < 0 ? "-" : "+"}${offset}`;
+  const [, day, hour = "0", minute = "00", second = "00", fraction = "", zone] = typedTime.exec(text.trim()) ?? [];
+  const wall = `${day}T${hour.padStart(2, "0")}:${minute}:${second}`;
+  const first = new Date(wall).getTime();
+  if (isNaN(first)) return text;
+  const isShown = (at) => localTime(new Date(at)) === `${wall.replace("T", " ")} ${zone}`;
+  const instant = zone ? [first, first + 3600000].find(isShown) : first;
+  if (instant === undefined) return text;
+  const ahead = new Date(`${wall}Z`) - instant;
+  return `${wall}${fraction}${ahead < 0 ? "-" : "+"}${new Date(Math.abs(ahead)).toISOString().slice(11, 16)}`;
 }
 
 document.addEventListener("DOMContentLoaded", () => localizeTimes(document));

@@ -62,4 +62,30 @@ func TestTimesShowInTheReadersZone(t *testing.T) {
 	b.see(`[name=since][value="2026-01-31T00:00:00-05:00"]`, "")
 	b.see(`[name=until][value="2026-07-01T08:01:00-04:00"]`, "")
 	b.see("#events tbody", "summer[^]*winter")
+
+	t.Log("every form that the server takes is in the reader's zone, and a time can be copied from the page")
+	for typed, sent := range map[string]string{
+		"2026-07-01 7:59":              "2026-07-01T07:59:00-04:00",
+		"2026-07-01T07:59:59.5":        "2026-07-01T07:59:59.5-04:00",
+		"2026-07-01 08:00:00 EDT":      "2026-07-01T08:00:00-04:00",
+		"2026-07-01 12:00:00.000 UTC":  "2026-07-01 12:00:00.000 UTC",
+		"2026-07-01 17:30:00 GMT+5:30": "2026-07-01 17:30:00 GMT+5:30",
+	} {
+		b.open("events")
+		b.fill("[name=since]", typed)
+		b.click("#events button", "Filter")
+		b.see(`[name=since][value="`+sent+`"]`, "")
+		b.until("only the summer", `document.querySelectorAll("#events tbody tr").length == 1`)
+		b.see("#events tbody", "summer")
+	}
+	for typed, want := range map[string]string{
+		"2026-11-01 01:30:00 EDT": "2026-11-01T01:30:00-04:00", // the clock repeats this hour
+		"2026-11-01 01:30:00 EST": "2026-11-01T01:30:00-05:00",
+		"2026-07-01 08:00:00 PDT": "2026-07-01 08:00:00 PDT", // which the server refuses
+		"1d":                      "1d",
+	} {
+		if got := evaluate[string](b, `withOffset("`+typed+`")`); got != want {
+			t.Errorf("%s is sent as %s, want %s", typed, got, want)
+		}
+	}
 }

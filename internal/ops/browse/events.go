@@ -74,23 +74,6 @@ func (p EventPage) Warning() string {
 	return strings.Join(text, " ")
 }
 
-// ParseTime reads a time filter: a date or time, in UTC unless it has a zone, or an age such as "90m". Empty text is
-// the zero time.
-func ParseTime(field, text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if age, err := time.ParseDuration(text); err == nil && age >= 0 {
-		return now.Add(-age), nil
-	}
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
-		if t, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil {
-			return t, nil
-		}
-	}
-	return time.Time{}, invalid(field, text, "is not a time", "write 2026-01-02, 2026-01-02T15:04, an RFC 3339 time, or an age such as 90m")
-}
-
 func (q EventQuery) validate() error {
 	const v = bulk.Validator("list events")
 	err := cmp.Or(
