@@ -3,10 +3,13 @@ package daybook
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -37,26 +40,89 @@ func ReadSaga[S any](ctx context.Context, app *App, name, key string, atLeast ..
 }
 
 func readSaga[S any](ctx context.Context, app *App, name, key string, atLeast []eventstore.Token) (p saga.Progress[S], _ error) {
-	r, err := app.open(ctx)
+	r, ref, err := app.findInstance(ctx, name, key)
 	if err != nil {
 		return p, err
 	}
-	if err := app.wiring.CheckSagaHasState(name); err != nil {
+	if err := app.awaitReaction(ctx, name, atLeast); err != nil {
 		return p, err
+	}
+	//lint:ignore SA1019 ReadProgress is deprecated only for applications.
+	return saga.ReadProgress[S](ctx, r.sagas, ref)
+}
+
+// AwaitSaga waits until an instance is completed, compensated or stuck, or until ctx ends, so give ctx a deadline. The
+// instance need not have started yet. name, key and S are those of [ReadSaga]. A stuck instance is no error: check the
+// result's Stuck before its Status.
+//
+// Pass the token of the command that starts the instance. AwaitSaga then waits for the run that this command has started,
+// even if the key has earlier or later ones. Without a token, it waits for the latest run, which may have ended long ago.
+// If the command's event was held because its key was taken, the error matches [ErrNoInstance].
+//
+// The result's Token lets a view show all that the saga's commands wrote. Behind the middleware of package commandhttp,
+// the token of a command's response covers that too.
+//
+// AwaitSaga works in every role, and holds no connection. All callers that wait for one saga share one read at a time,
+// on the pool passed to [New]. If they wait for more than 10,000 instances, the error matches [eventstore.ErrBusy].
+func AwaitSaga[S any](ctx context.Context, app *App, name, key string, started ...eventstore.Token) (saga.End[S], error) {
+	end, err := awaitSaga[S](ctx, app, name, key, started)
+	if err != nil {
+		return saga.End[S]{}, fmt.Errorf("daybook: await %.100q of saga %q: %w", key, name, err)
+	}
+	covered.From(ctx).NoteRead(end.Token)
+	return end, nil
+}
+
+func awaitSaga[S any](ctx context.Context, app *App, name, key string, started []eventstore.Token) (end saga.End[S], _ error) {
+	r, ref, err := app.findInstance(ctx, name, key)
+	if err != nil {
+		return end, err
+	}
+	start := flow.Started{Ref: ref}
+	if app.cfg.Tenants {
+		start.Tenant, _, _ = tenancy.Split(ref.Key)
+	}
+	if readtoken.From(ctx) != nil || slices.ContainsFunc(started, func(t eventstore.Token) bool { return !t.IsZero() }) {
+		start.AwaitReaction = func() error { return app.awaitReaction(ctx, name, started) }
+	}
+	for _, token := range started {
+		if token.Epoch() != r.store.Epoch() { // its positions may be those of another log
+			continue
+		}
+		for _, mark := range token.Marks() {
+			start.Position = max(start.Position, mark.Position.Ordinal())
+		}
+	}
+	//lint:ignore SA1019 AwaitEnd is deprecated only for applications.
+	return saga.AwaitEnd[S](ctx, r.sagas, start)
+}
+
+// findInstance opens the App, and returns the stored name of an instance of the tenant of ctx.
+func (a *App) findInstance(ctx context.Context, name, key string) (*runtime, flow.Ref, error) {
+	r, err := a.open(ctx)
+	if err != nil {
+		return nil, flow.Ref{}, err
+	}
+	if err := a.wiring.CheckSagaHasState(name); err != nil {
+		return nil, flow.Ref{}, err
 	}
 	tenant, err := r.store.Tenant(ctx)
 	if err != nil {
-		return p, err
+		return nil, flow.Ref{}, err
 	}
 	if flow.CheckKey(key) != nil { // the database might reject it
-		return p, ErrNoInstance
+		return nil, flow.Ref{}, ErrNoInstance
 	}
-	events := sagaEvents{Store: app.cfg.Schema, Name: registry.SagaConsumer(name), Version: sagaConsumerVersion}
-	if err := events.wait(ctx, app.pool, atLeast); err != nil {
-		return p, fmt.Errorf("wait until a process with the Sagas role has processed the write: %w", err)
+	return r, flow.Ref{Saga: name, Key: tenancy.Prefix(tenant, key)}, nil
+}
+
+// awaitReaction waits until a saga has reacted to the writes of the tokens, and to those of the request of ctx.
+func (a *App) awaitReaction(ctx context.Context, name string, tokens []eventstore.Token) error {
+	events := sagaEvents{Store: a.cfg.Schema, Name: registry.SagaConsumer(name), Version: sagaConsumerVersion}
+	if err := events.wait(ctx, a.pool, tokens); err != nil {
+		return fmt.Errorf("wait until a process with the Sagas role has processed the write: %w", err)
 	}
-	//lint:ignore SA1019 ReadProgress is deprecated only for applications.
-	return saga.ReadProgress[S](ctx, r.sagas, flow.Ref{Saga: name, Key: tenancy.Prefix(tenant, key)})
+	return nil
 }
 
 // sagaConsumerVersion is the version of every saga's consumers, whatever that of its definition.

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
 	"github.com/daybook-go/daybook/internal/worker/demand"
+	"github.com/daybook-go/daybook/internal/worker/feed"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/watch"
 )
@@ -76,7 +77,7 @@ func (v *untypedView) watch(ctx context.Context, pool *pgxpool.Pool, key any, op
 }
 
 // feeds is process-wide, because a watcher knows only its view and its pool. A feed ends with its last watcher.
-var feeds watch.Hub
+var feeds feed.Hub[watch.Key, watch.Row]
 
 // feedID identifies the watchers that can share their reads.
 type feedID struct {
@@ -114,7 +115,7 @@ func (v *untypedView) follow(ctx context.Context, pool *pgxpool.Pool, key reflec
 	// that key would fail the shared read.
 	hasToken := !o.token.IsZero() || readtoken.From(ctx) != nil
 	var first watch.Row
-	var seen watch.Snapshot
+	var seen feed.Snapshot
 	if hasToken || slices.ContainsFunc(t.Keys, func(c mapping.Column) bool { return c.FormerSQL != "" }) {
 		rows, snapshot, err := source.read(ctx, []watch.Key{stored}, []string{""}, wantedRow{v, key}, opts)
 		if err != nil && (hasToken || pgsql.Is(err, "22")) { // class 22 is "data exception"
@@ -142,7 +143,7 @@ func (v *untypedView) follow(ctx context.Context, pool *pgxpool.Pool, key reflec
 	return watch.Follow(ctx, tenant, first, results, decode, yield)
 }
 
-// watchSource implements [watch.Source] for a view.
+// watchSource implements [feed.Source] for a view.
 type watchSource struct {
 	view      Named
 	pool      *pgxpool.Pool
@@ -161,10 +162,10 @@ type watchSource struct {
 	lagDenied, positionsDenied time.Time
 }
 
-func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []string) (map[watch.Key]watch.Row, watch.Snapshot, error) {
+func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []string) (map[watch.Key]watch.Row, feed.Snapshot, error) {
 	rows, snapshot, err := s.read(ctx, keys, known, wantedRow{}, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
 	if e, ok := errors.AsType[*RebuildingError](err); ok && e.Reason == reasonRetired {
-		err = watch.Lasting{Err: err}
+		err = feed.Lasting{Err: err}
 	}
 	if err == nil {
 		s.attend(ctx)
@@ -172,10 +173,10 @@ func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []str
 	return rows, snapshot, err
 }
 
-func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, row wantedRow, opts []ReadOption) (map[watch.Key]watch.Row, watch.Snapshot, error) {
+func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, row wantedRow, opts []ReadOption) (map[watch.Key]watch.Row, feed.Snapshot, error) {
 	r := &reader{db: s.pool, ref: s.view.ConsumerRef(), own: s.table, scope: s.scope, row: row}
 	var changed map[watch.Key]watch.Row
-	var snapshot watch.Snapshot
+	var snapshot feed.Snapshot
 	scan := func(rows pgx.Rows) (err error) {
 		changed, snapshot, err = watch.ScanChanges(rows, r.own, keys, r.fallback)
 		return err

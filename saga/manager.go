@@ -31,6 +31,8 @@ type Manager struct {
 	pool  *pgxpool.Pool
 	sagas []*runtime.Saga
 	life  service.Lifecycle
+	// checking is full while it is not the turn of another waiter to find out whether its instance is stuck.
+	checking chan struct{}
 }
 
 // NewManager validates the definitions and the configuration, without connecting to the database. It returns all errors
@@ -58,7 +60,7 @@ func NewManager(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, de
 	if err := configErrs.Err(); err != nil {
 		return nil, err
 	}
-	m := &Manager{pool: pool}
+	m := &Manager{pool: pool, checking: make(chan struct{}, 1)}
 	for _, name := range names {
 		s, err := runtime.New(name, versions[name], source, sender, settings)
 		if err != nil {

@@ -92,14 +92,33 @@ const (
 //
 // Deprecated: It only connects Daybook's packages. Use daybook.ReadSaga.
 func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progress[S], error) {
-	n := slices.IndexFunc(m.sagas, func(s *runtime.Saga) bool { return s.Store.Saga == ref.Saga })
-	if n < 0 {
-		return Progress[S]{}, fmt.Errorf("saga: the manager does not run %q", ref.Saga)
-	}
-	read, err := m.sagas[n].Read(ctx, m.pool, ref.Key)
+	s, err := m.sagaNamed(ref.Saga)
 	if err != nil {
 		return Progress[S]{}, err
 	}
+	read, err := s.Read(ctx, m.pool, ref.Key)
+	if err != nil {
+		return Progress[S]{}, err
+	}
+	p, err := progressOf[S](read)
+	if err == nil && !p.Stuck && read.Slow {
+		if p.Stuck, err = m.isStuck(ctx, s, read.Instance.Ref); err != nil {
+			return Progress[S]{}, err
+		}
+	}
+	return p, err
+}
+
+func (m *Manager) sagaNamed(name string) (*runtime.Saga, error) {
+	n := slices.IndexFunc(m.sagas, func(s *runtime.Saga) bool { return s.Store.Saga == name })
+	if n < 0 {
+		return nil, fmt.Errorf("saga: the manager does not run %q", name)
+	}
+	return m.sagas[n], nil
+}
+
+// progressOf describes a run. Its Stuck lacks what only [Manager.isStuck] can tell.
+func progressOf[S any](read runtime.Reading) (Progress[S], error) {
 	i := read.Instance
 	state, ok := i.Data.(S)
 	if !ok {
@@ -109,11 +128,6 @@ func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progres
 	p := Progress[S]{
 		State: state, Status: Status(i.State), Stuck: i.Stuck.Reason != "" || read.Parked, Delayed: read.Delayed,
 		Run: i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
-	}
-	if !p.Stuck && read.Slow {
-		if p.Stuck, err = m.isStuck(ctx, m.sagas[n], i.Ref); err != nil {
-			return Progress[S]{}, err
-		}
 	}
 	if process, ok := read.Machine.(*processMachine); ok {
 		p.CancelPending = i.Extra[flow.CancelExtra] != ""

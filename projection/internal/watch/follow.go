@@ -7,21 +7,22 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/worker/feed"
 )
 
 // Follow yields first, unless it is zero, and then each result that differs from the previous one. A row is yielded again
 // when an error has ended. An error that still holds is repeated after each row. Follow returns nil when yield returns
 // false, and otherwise the error of ctx or the refusal of the tenant.
-func Follow[S any](ctx context.Context, tenant string, first Row, results <-chan Result, decode func(Row) (S, error), yield func(S, error) bool) error {
+func Follow[S any](ctx context.Context, tenant string, first Row, results <-chan feed.Result[Row], decode func(Row) (S, error), yield func(S, error) bool) error {
 	var zero S
-	for last, next := (Result{}), (Result{Row: first}); ctx.Err() == nil; {
-		if err := next.Refusal(tenant); err != nil {
+	for last, next := (feed.Result[Row]{}), (feed.Result[Row]{Row: first}); ctx.Err() == nil; {
+		if err := next.Row.Refusal(tenant); err != nil {
 			return err
 		} else if errors.Is(next.Err, eventstore.ErrNoTenant) {
 			return tenancy.ErrMissing
 		}
 		changed, recovered := !sameState(next.Row, last.Row, decode), next.Err == nil && last.Err != nil
-		if next.Digest != "" && (changed || recovered) && !yield(decode(next.Row)) {
+		if next.Row.Digest != "" && (changed || recovered) && !yield(decode(next.Row)) {
 			return nil
 		}
 		if next.Err != nil && (changed || next.Cause != last.Cause) && !yield(zero, next.Err) {

@@ -1,3 +1,4 @@
+// Package watch reads the rows of a view for its watchers, who share those reads through package feed.
 package watch
 
 import (
@@ -15,8 +16,10 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/worker/feed"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/standby"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -110,6 +113,9 @@ type Row struct {
 	cells    []wire.Cell
 }
 
+// Content implements [feed.Row].
+func (r Row) Content() string { return r.Digest }
+
 // Exists reports whether the table has the row.
 func (r Row) Exists() bool { return r.Digest != "" && r.Digest != absent }
 
@@ -167,13 +173,13 @@ SELECT u.n, `+digest+`, x.* FROM unnest((SELECT $1::text[])`+arrays+`) WITH ORDI
 }
 
 // ScanChanges reads the result of [ChangesQuery].
-func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (_ map[Key]Row, s Snapshot, _ error) {
+func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (_ map[Key]Row, s feed.Snapshot, _ error) {
 	changed, columns := map[Key]Row{}, t.Columns()
 	for rows.Next() {
 		var n *int
 		var digest *string
 		cells, targets := columns.Cells()
-		if err := rows.Scan(append([]any{&s.server, &s.standby, &s.xmin, &s.xmax, &n, &digest, nil}, targets...)...); err != nil {
+		if err := rows.Scan(append([]any{&s.Server, &s.Standby, &s.Xmin, &s.Xmax, &n, &digest, nil}, targets...)...); err != nil {
 			return nil, s, err
 		}
 		if n == nil { // nothing has changed
@@ -186,6 +192,11 @@ func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (_ m
 	}
 	return changed, s, rows.Err()
 }
+
+// snapshotSQL selects the fields of the statement's own [feed.Snapshot].
+const snapshotSQL = `
+SELECT ` + standby.ServerSQL + `, pg_is_in_recovery(), pg_snapshot_xmin(s)::text::bigint, pg_snapshot_xmax(s)::text::bigint
+  FROM pg_current_snapshot() s`
 
 // ProgressSQL describes version $2 of view $1. The state is empty if the version is running, or is retired: its readers
 // then move to the active version as soon as it falls behind. The fourth column is true if the segment that is farthest

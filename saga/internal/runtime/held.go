@@ -24,7 +24,7 @@ func heldCancelKey(part flow.EventPart, run store.ID) string {
 }
 
 func heldKey(part flow.EventPart, id uuid.UUID) string {
-	return tenancy.Prefix(tenancy.Of(&part.Event.EventData), "held:"+id.String())
+	return tenancy.Prefix(tenancy.Of(&part.Event.EventData), store.HeldKeyPrefix+id.String())
 }
 
 func heldStart(part flow.EventPart, cause flow.HoldCause, key string) store.HeldEvent {

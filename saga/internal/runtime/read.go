@@ -3,11 +3,14 @@ package runtime
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // Reading is a decoded instance, as it was stored at one moment.
@@ -23,10 +26,19 @@ type Reading struct {
 
 // Read decodes the latest run of a key as a reaction would. It takes no lock, and the saga need not be running.
 func (sg *Saga) Read(ctx context.Context, db pgsql.DB, key string) (Reading, error) {
-	latest, err := sg.Store.ReadLatest(ctx, db, key)
+	found, err := sg.Store.ReadLatest(ctx, db, store.RunAt{Key: key})
 	if err != nil {
 		return Reading{}, err
 	}
+	latest, ok := found[store.RunAt{Key: key}]
+	if !ok {
+		return Reading{}, sentinel.ErrNoInstance
+	}
+	return sg.Decode(latest)
+}
+
+// Decode decodes a run that was read. It leaves latest unchanged, which other callers may share.
+func (sg *Saga) Decode(latest store.Latest) (Reading, error) {
 	version := latest.Header.Version
 	inst := &instance{Row: latest.Row, machine: sg.machines[version]}
 	switch {
@@ -41,6 +53,6 @@ func (sg *Saga) Read(ctx context.Context, db pgsql.DB, key string) (Reading, err
 	}
 	return Reading{
 		Instance: inst.state, Machine: inst.machine, Delayed: inst.PausedAt != nil || inst.Buffered > 0 || latest.HeldUp,
-		Parked: latest.Parked, Slow: latest.Slow, EndedAt: latest.EndedAt, Timers: latest.Timers,
+		Parked: latest.Parked, Slow: latest.Slow, EndedAt: latest.EndedAt, Timers: maps.Clone(latest.Timers),
 	}, nil
 }

@@ -15,6 +15,9 @@ import (
 // A held event has a row of its own in the table sagas, with the kind "held" and the version 0. The row is stuck, and has
 // the event as its only input. Listings, operator actions, erasures and moves therefore treat it like any instance.
 
+// HeldKeyPrefix begins the key of such a row, after its tenant.
+const HeldKeyPrefix = "held:"
+
 // IsHeldEvent reports whether the row stands for a held event. It then has no state and no definition.
 func (r Row) IsHeldEvent() bool { return r.Header.Version == 0 }
 

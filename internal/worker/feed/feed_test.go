@@ -1,11 +1,10 @@
-package watch
+package feed
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,6 +14,12 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 )
+
+type fakeRow string
+
+func (r fakeRow) Content() string { return string(r) }
+
+type fakeHub = Hub[string, fakeRow]
 
 // fakeSource is a view in which all rows have the same digest. synctest fails a test that leaves a feed running.
 type fakeSource struct {
@@ -34,7 +39,7 @@ func (s *fakeSource) update(f func()) {
 	f()
 }
 
-func (s *fakeSource) Changes(ctx context.Context, keys []Key, known []string) (map[Key]Row, Snapshot, error) {
+func (s *fakeSource) Changes(ctx context.Context, keys []string, known []string) (map[string]fakeRow, Snapshot, error) {
 	s.mu.Lock()
 	s.reads, s.keysRead = s.reads+1, s.keysRead+len(keys)
 	digest, snapshot, err, delay := s.digest, s.snapshot, s.err, s.delay
@@ -44,23 +49,23 @@ func (s *fakeSource) Changes(ctx context.Context, keys []Key, known []string) (m
 	case <-ctx.Done():
 		return nil, snapshot, ctx.Err()
 	}
-	changed := map[Key]Row{}
+	changed := map[string]fakeRow{}
 	for i, key := range keys {
 		if known[i] != digest {
-			changed[key] = Row{Digest: digest}
+			changed[key] = fakeRow(digest)
 		}
 	}
 	return changed, snapshot, err
 }
 
-func (s *fakeSource) Problems(context.Context, []Key) (map[Key]error, error) {
+func (s *fakeSource) Problems(context.Context, []string) (map[string]error, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.checks++
 	return nil, s.checkErr
 }
 
-func join(t *testing.T, h *Hub, s Source, key Key) <-chan Result {
+func join(t *testing.T, h *fakeHub, s *fakeSource, key string) <-chan Result[fakeRow] {
 	t.Helper()
 	results, leave, err := h.Join("view", s, key, Snapshot{})
 	if err != nil {
@@ -70,14 +75,14 @@ func join(t *testing.T, h *Hub, s Source, key Key) <-chan Result {
 	return results
 }
 
-func wantDigest(t *testing.T, results <-chan Result, want string) {
+func wantDigest(t *testing.T, results <-chan Result[fakeRow], want string) {
 	t.Helper()
-	if got := <-results; got.Digest != want || got.Err != nil {
+	if got := <-results; got.Row.Content() != want || got.Err != nil {
 		t.Fatalf("got %+v, want digest %q", got, want)
 	}
 }
 
-func wantSilence(t *testing.T, results <-chan Result, d time.Duration) {
+func wantSilence(t *testing.T, results <-chan Result[fakeRow], d time.Duration) {
 	t.Helper()
 	select {
 	case got := <-results:
@@ -88,10 +93,10 @@ func wantSilence(t *testing.T, results <-chan Result, d time.Duration) {
 
 func TestWatchersShareReadsAndIgnoreSlowOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, s := new(Hub), &fakeSource{digest: "0"}
-		var slow <-chan Result
+		h, s := new(fakeHub), &fakeSource{digest: "0"}
+		var slow <-chan Result[fakeRow]
 		for i := range 1000 {
-			slow = join(t, h, s, Key(strconv.Itoa(i%100)))
+			slow = join(t, h, s, strconv.Itoa(i%100))
 		}
 		fast := join(t, h, s, "0")
 		wantDigest(t, fast, "0")
@@ -118,7 +123,7 @@ func TestWatchersShareReadsAndIgnoreSlowOnes(t *testing.T) {
 
 func TestNewWatcherIgnoresAnEarlierRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, s := new(Hub), &fakeSource{digest: "old", delay: 50 * time.Millisecond}
+		h, s := new(fakeHub), &fakeSource{digest: "old", delay: 50 * time.Millisecond}
 		first := join(t, h, s, "a")
 		s.update(func() { s.digest = "new" })
 		second, began := join(t, h, s, "a"), time.Now()
@@ -145,7 +150,7 @@ func TestFailuresAreReportedOnceIfTheyLast(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h, s := new(Hub), &fakeSource{digest: "1", snapshot: Snapshot{server: "a"}}
+				h, s := new(fakeHub), &fakeSource{digest: "1", snapshot: Snapshot{Server: "a"}}
 				results := join(t, h, s, "a")
 				wantDigest(t, results, "1")
 				s.update(func() { s.err, s.delay = c.err, c.delay })
@@ -155,10 +160,10 @@ func TestFailuresAreReportedOnceIfTheyLast(t *testing.T) {
 
 				s.update(func() { s.err, s.delay = c.err, c.delay })
 				wantSilence(t, results, c.hidden)
-				if got := <-results; !errors.Is(got.Err, c.want) || got.Digest != "" {
+				if got := <-results; !errors.Is(got.Err, c.want) || got.Row.Content() != "" {
 					t.Fatalf("got %+v, want %v", got, c.want)
 				}
-				if got := <-join(t, h, s, "a"); !errors.Is(got.Err, c.want) || got.Digest != "" {
+				if got := <-join(t, h, s, "a"); !errors.Is(got.Err, c.want) || got.Row.Content() != "" {
 					t.Fatalf("a new watcher got %+v, want %v", got, c.want)
 				}
 				wantSilence(t, results, time.Minute)
@@ -171,7 +176,7 @@ func TestFailuresAreReportedOnceIfTheyLast(t *testing.T) {
 
 func TestRebuildIsHiddenOnlyFromWatchersWithoutARow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, s := new(Hub), &fakeSource{digest: "1", snapshot: Snapshot{server: "a"}}
+		h, s := new(fakeHub), &fakeSource{digest: "1", snapshot: Snapshot{Server: "a"}}
 		old := join(t, h, s, "a")
 		wantDigest(t, old, "1")
 		s.update(func() { s.err = eventstore.ErrBusy })
@@ -186,7 +191,7 @@ func TestRebuildIsHiddenOnlyFromWatchersWithoutARow(t *testing.T) {
 func TestDeniedCheckIsRarelyRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeSource{digest: "1", checkErr: &pgconn.PgError{Code: "42501"}}
-		results := join(t, new(Hub), s, "a")
+		results := join(t, new(fakeHub), s, "a")
 		wantDigest(t, results, "1")
 		wantSilence(t, results, deniedCheck*3/2)
 		s.update(func() {
@@ -199,10 +204,10 @@ func TestDeniedCheckIsRarelyRepeated(t *testing.T) {
 
 func TestWatchersAndKeysAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, s := new(Hub), &fakeSource{delay: time.Hour}
+		h, s := new(fakeHub), &fakeSource{delay: time.Hour}
 		var leaves []func()
 		add := func(key int, want error) {
-			_, leave, err := h.Join("view", s, Key(strconv.Itoa(key)), Snapshot{})
+			_, leave, err := h.Join("view", s, strconv.Itoa(key), Snapshot{})
 			if !errors.Is(err, want) {
 				t.Fatalf("watcher %d of key %d: got %v, want %v", len(leaves)+1, key, err, want)
 			} else if err == nil {
@@ -230,46 +235,20 @@ func TestWatchersAndKeysAreLimited(t *testing.T) {
 
 func TestStandbyThatIsBehindIsIgnoredAndThenReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &fakeSource{digest: "new", snapshot: Snapshot{server: "a", standby: true, xmin: 20, xmax: 20}}
-		results := join(t, new(Hub), s, "key")
+		s := &fakeSource{digest: "new", snapshot: Snapshot{Server: "a", Standby: true, Xmin: 20, Xmax: 20}}
+		results := join(t, new(fakeHub), s, "key")
 		wantDigest(t, results, "new")
 
-		s.update(func() { s.digest, s.snapshot = "old", Snapshot{server: "b", standby: true, xmin: 19, xmax: 21} })
+		s.update(func() { s.digest, s.snapshot = "old", Snapshot{Server: "b", Standby: true, Xmin: 19, Xmax: 21} })
 		wantSilence(t, results, grace)
-		if got := <-results; !errors.Is(got.Err, eventstore.ErrUnavailable) || got.Digest != "" {
+		if got := <-results; !errors.Is(got.Err, eventstore.ErrUnavailable) || got.Row.Content() != "" {
 			t.Fatalf("got %+v, want ErrUnavailable without a row", got)
 		}
 		wantSilence(t, results, 2*grace)
-		s.update(func() { s.digest, s.snapshot.xmin = "new", 20 })
+		s.update(func() { s.digest, s.snapshot.Xmin = "new", 20 })
 		wantDigest(t, results, "new")
 
-		s.update(func() { s.digest, s.snapshot = "after a failover", Snapshot{server: "c", xmin: 10, xmax: 10} })
+		s.update(func() { s.digest, s.snapshot = "after a failover", Snapshot{Server: "c", Xmin: 10, Xmax: 10} })
 		wantDigest(t, results, "after a failover")
 	})
-}
-
-func TestFollowYieldsOnlyChanges(t *testing.T) {
-	stopped := errors.New("stopped")
-	row := func(digest string, fallback int) Row { return Row{Digest: digest, Fallback: fallback} }
-	all := []Result{
-		{Row: row("a", 0)}, {Row: row("a+", 2)}, {Row: row("b", 2)}, {Row: row("b", 0)},
-		{row("b", 0), stopped, "s"}, {row("b", 0), stopped, "s"}, {row("c", 0), stopped, "s"}, {Row: row("c", 0)},
-		{Err: errors.New("failed"), Cause: "f"}, {Row: row("c", 0)}, {Row: row("z", 0)},
-	}
-	results := make(chan Result, len(all))
-	for _, r := range all {
-		results <- r
-	}
-	var got string
-	decode := func(r Row) (string, error) { return strings.TrimSuffix(r.Digest, "+"), nil } // "+" is a field of version 2
-	err := Follow(t.Context(), "", row("a", 0), results, decode, func(state string, err error) bool {
-		if err != nil {
-			state = err.Error()
-		}
-		got += " " + state
-		return state != "z"
-	})
-	if want := " a b stopped c stopped c failed c z"; got != want || err != nil {
-		t.Errorf("got %q, %v; want %q", got, err, want)
-	}
 }

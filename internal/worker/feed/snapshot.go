@@ -1,29 +1,23 @@
-package watch
+package feed
 
 import (
 	"errors"
 
 	"github.com/daybook-go/daybook/internal/base/outage"
-	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // Snapshot describes the commits that a read has seen. It keeps a watcher from going back in time when its pool reaches
-// several servers.
+// several servers. A source that reads only the primary leaves it zero.
 type Snapshot struct {
-	server  string
-	standby bool
-	// All transactions below xmin had ended, and none from xmax on.
-	xmin, xmax int64
+	Server  string
+	Standby bool
+	// All transactions below Xmin had ended, and none from Xmax on.
+	Xmin, Xmax int64
 }
-
-// snapshotSQL selects the fields of the statement's own Snapshot.
-const snapshotSQL = `
-SELECT ` + standby.ServerSQL + `, pg_is_in_recovery(), pg_snapshot_xmin(s)::text::bigint, pg_snapshot_xmax(s)::text::bigint
-  FROM pg_current_snapshot() s`
 
 // covers reports whether s has every commit of earlier. A primary always has, unless those commits are lost for good.
 func (s Snapshot) covers(earlier Snapshot) bool {
-	return !s.standby || s.server == earlier.server || s.xmin >= earlier.xmax
+	return !s.Standby || s.Server == earlier.Server || s.Xmin >= earlier.Xmax
 }
 
 var errBehind = outage.Mark(errors.New(

@@ -1,11 +1,12 @@
-// Package watch shares the reads of all watchers of a view. One goroutine per view polls the watched rows, and leaves
-// the latest result in the mailbox of each watcher. It never waits for a watcher.
+// Package feed shares the reads of all watchers of a view or a saga. One goroutine per feed polls the watched rows, and
+// leaves the latest result in the mailbox of each watcher. It never waits for a watcher.
 //
-// The goroutine polls the rows instead of following the view's checkpoint. Inline views, redrives, erasures and
-// failovers change rows without advancing a checkpoint, and standbys and transaction poolers offer no notifications.
-package watch
+// The goroutine polls the rows instead of following a checkpoint. Inline views, redrives, erasures and failovers change
+// rows without advancing a checkpoint, and standbys and transaction poolers offer no notifications.
+package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +25,8 @@ import (
 const maxKeys, maxWatchers = 10_000, 100_000
 
 const (
-	// The pause between two polls is readFactor times the duration of the read, plus deliveryCost for each watcher that
-	// got a result. It lies between minPause and maxPause.
+	// By default, the pause between two polls is readFactor times the duration of the read, plus deliveryCost for each
+	// watcher that got a result. It lies between minPause and maxPause.
 	minPause, maxPause = 100 * time.Millisecond, time.Second
 	readFactor         = 10
 	deliveryCost       = 200 * time.Microsecond
@@ -43,12 +44,25 @@ const (
 	deniedCheck = time.Minute // the pause if the role may not read the store's tables
 )
 
-// Source reads one view. A feed calls its methods from one goroutine.
-type Source interface {
-	// Changes returns the rows whose digests differ from known, which is parallel to keys.
-	Changes(ctx context.Context, keys []Key, known []string) (map[Key]Row, Snapshot, error)
+// Pace sets the pause between two polls.
+type Pace struct {
+	MinPause, DeliveryCost time.Duration
+	ReadFactor             time.Duration // a number without a unit
+}
+
+// Row is what a read has found for one key.
+type Row interface {
+	// Content returns a digest of the row. It is empty for the zero value only.
+	Content() string
+}
+
+// Source reads one view or saga. A feed calls its methods from one goroutine.
+type Source[K comparable, R Row] interface {
+	// Changes returns the rows whose digests differ from known, which is parallel to keys. A digest in known is empty if
+	// the key has a new watcher.
+	Changes(ctx context.Context, keys []K, known []string) (map[K]R, Snapshot, error)
 	// Problems returns an error for each key whose row is not being kept up to date.
-	Problems(ctx context.Context, keys []Key) (map[Key]error, error)
+	Problems(ctx context.Context, keys []K) (map[K]error, error)
 }
 
 // Lasting marks an error of Source.Changes that needs an operator, although its kind is usually temporary.
@@ -58,45 +72,50 @@ func (e Lasting) Error() string { return e.Err.Error() }
 
 // Result is the outcome of a read for one key. If the read failed, Row is zero. If both Row and Err are set, the row is
 // not being kept up to date.
-type Result struct {
-	Row
+type Result[R Row] struct {
+	Row R
 	Err error
 	// Cause is equal for errors that have the same cause, and empty if Err is nil.
 	Cause string
 }
 
 // Hub holds the running feeds. The zero value is ready to use.
-type Hub struct {
+type Hub[K comparable, R Row] struct {
+	// Pace replaces the default pace, if it is set.
+	Pace Pace
+
 	mu    sync.Mutex // also guards the fields of all feeds that watchers change
-	feeds map[any]*feed
+	feeds map[any]*feed[K, R]
 }
 
-// feed polls one view for its watchers.
-type feed struct {
+// feed polls one source for its watchers.
+type feed[K comparable, R Row] struct {
+	pace   Pace
 	mu     *sync.Mutex
-	source Source
+	source Source[K, R]
 	wake   chan struct{}
 	stop   func()
 
 	// Guarded by mu.
-	entries  map[Key]*entry
-	joined   map[Key]struct{} // the keys that got a watcher since the last read began
+	entries  map[K]*entry[R]
+	joined   map[K]struct{} // the keys that got a watcher since the last read began
 	watchers int
 	reads    int // the number of reads that have begun
 
 	// Used only by run.
 	snapshot  Snapshot // of the latest read
-	problems  map[Key]error
+	problems  map[K]error
 	nextCheck time.Time
 }
 
-type entry struct {
-	row      Row // used only by run
-	watchers map[*watcher]struct{}
+type entry[R Row] struct {
+	row      R      // used only by run
+	known    string // the digest of row, or "" until a read has served the latest watcher; used only by run
+	watchers map[*watcher[R]]struct{}
 }
 
-type watcher struct {
-	mailbox       chan Result
+type watcher[R Row] struct {
+	mailbox       chan Result[R]
 	joinedAt      int       // the value of feed.reads; the result of that read may be older than the watcher
 	digest, cause string    // of the last result in the mailbox
 	seen          Snapshot  // of the latest read that counted for this watcher
@@ -106,7 +125,7 @@ type watcher struct {
 // Join adds a watcher of key to the feed with the comparable id, and starts that feed with source if necessary. results
 // holds the latest result that the watcher has not received. Each result comes from a read that began after the call,
 // and that covers seen. The caller must call leave once.
-func (h *Hub) Join(id any, source Source, key Key, seen Snapshot) (results <-chan Result, leave func(), err error) {
+func (h *Hub[K, R]) Join(id any, source Source[K, R], key K, seen Snapshot) (results <-chan Result[R], leave func(), err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feeds[id]
@@ -115,14 +134,14 @@ func (h *Hub) Join(id any, source Source, key Key, seen Snapshot) (results <-cha
 	}
 	e := f.entries[key]
 	if f.watchers >= maxWatchers || e == nil && len(f.entries) >= maxKeys {
-		return nil, nil, fmt.Errorf("the view has %d watchers on %d keys, and the limits are %d and %d: try again later, or add processes: %w",
+		return nil, nil, fmt.Errorf("there are %d watchers on %d keys, and the limits are %d and %d: try again later, or add processes: %w",
 			f.watchers, len(f.entries), maxWatchers, maxKeys, eventstore.ErrBusy)
 	}
 	if e == nil {
-		e = &entry{watchers: map[*watcher]struct{}{}}
+		e = &entry[R]{watchers: map[*watcher[R]]struct{}{}}
 		f.entries[key] = e
 	}
-	w := &watcher{mailbox: make(chan Result, 1), joinedAt: f.reads, seen: seen}
+	w := &watcher[R]{mailbox: make(chan Result[R], 1), joinedAt: f.reads, seen: seen}
 	e.watchers[w], f.joined[key] = struct{}{}, struct{}{}
 	f.watchers++
 	backoff.Wake(f.wake)
@@ -144,16 +163,17 @@ func (h *Hub) Join(id any, source Source, key Key, seen Snapshot) (results <-cha
 	}, nil
 }
 
-func (h *Hub) start(id any, source Source) *feed {
+func (h *Hub[K, R]) start(id any, source Source[K, R]) *feed[K, R] {
 	// The reads serve all watchers, so they must not carry the context values of one of them.
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	f := &feed{
-		mu: &h.mu, source: source, wake: make(chan struct{}, 1), stop: func() { cancel(); running.Wait() },
-		entries: map[Key]*entry{}, joined: map[Key]struct{}{},
+	f := &feed[K, R]{
+		pace: cmp.Or(h.Pace, Pace{MinPause: minPause, DeliveryCost: deliveryCost, ReadFactor: readFactor}),
+		mu:   &h.mu, source: source, wake: make(chan struct{}, 1), stop: func() { cancel(); running.Wait() },
+		entries: map[K]*entry[R]{}, joined: map[K]struct{}{},
 	}
 	if h.feeds == nil {
-		h.feeds = map[any]*feed{}
+		h.feeds = map[any]*feed[K, R]{}
 	}
 	h.feeds[id] = f
 	running.Go(func() { f.run(ctx) })
@@ -161,7 +181,7 @@ func (h *Hub) start(id any, source Source) *feed {
 }
 
 // run polls all keys until ctx ends. Between two polls, it reads only the keys of new watchers.
-func (f *feed) run(ctx context.Context) {
+func (f *feed[K, R]) run(ctx context.Context) {
 	var nextPoll, failingSince time.Time
 	var lastCause string
 	retry := backoff.Exponential{Min: minPause, Max: maxPause}
@@ -173,10 +193,10 @@ func (f *feed) run(ctx context.Context) {
 		if err == nil {
 			retry.Reset()
 			lastCause = ""
-			delivered := f.deliver(entries, Result{}, true)
+			delivered := f.deliver(entries, Result[R]{}, true)
 			if all {
-				pause := readFactor*time.Since(began) + time.Duration(delivered)*deliveryCost
-				nextPoll = time.Now().Add(min(max(pause, minPause), maxPause))
+				pause := f.pace.ReadFactor*time.Since(began) + time.Duration(delivered)*f.pace.DeliveryCost
+				nextPoll = time.Now().Add(min(max(pause, f.pace.MinPause), maxPause))
 			}
 			backoff.Sleep(ctx, joinPause)
 			backoff.SleepOrWake(ctx, time.Until(nextPoll), f.wake)
@@ -186,7 +206,7 @@ func (f *feed) run(ctx context.Context) {
 			failingSince = began
 		}
 		// Even a lasting kind of failure must occur twice, because a version can be dropped during a read.
-		failure, temporary := classify(err)
+		failure, temporary := classify[R](err)
 		if temporary && time.Since(failingSince) >= grace || !temporary && failure.Cause == lastCause {
 			f.deliver(entries, failure, true)
 		} else if failure.Cause == causeBusy && time.Since(failingSince) >= switchGrace {
@@ -200,29 +220,32 @@ func (f *feed) run(ctx context.Context) {
 const causeBusy = "busy"
 
 // classify returns the result for a failed read, and reports whether the failure usually ends without an operator.
-func classify(err error) (failure Result, temporary bool) {
+func classify[R Row](err error) (failure Result[R], temporary bool) {
 	if lasting, ok := errors.AsType[Lasting](err); ok {
-		return Result{Err: lasting.Err, Cause: err.Error()}, false
+		return Result[R]{Err: lasting.Err, Cause: err.Error()}, false
 	}
 	switch {
 	case errors.Is(err, eventstore.ErrBusy): // a rebuild, whose text changes with its progress
-		return Result{Err: err, Cause: causeBusy}, true
+		return Result[R]{Err: err, Cause: causeBusy}, true
 	case pgsql.IsOutage(err), pgsql.IsContention(err), pgsql.Is(err, pgsql.QueryCanceled), errors.Is(err, context.DeadlineExceeded):
-		return Result{Err: outage.Mark(err), Cause: "unavailable"}, true
+		return Result[R]{Err: outage.Mark(err), Cause: "unavailable"}, true
 	}
-	return Result{Err: err, Cause: err.Error()}, false
+	return Result[R]{Err: err, Cause: err.Error()}, false
 }
 
 // begin returns the entries for the next read: all of them, or those with new watchers.
-func (f *feed) begin(all bool) map[Key]*entry {
+func (f *feed[K, R]) begin(all bool) map[K]*entry[R] {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.reads++
 	defer clear(f.joined)
+	for key := range f.joined {
+		f.entries[key].known = ""
+	}
 	if all {
 		return maps.Clone(f.entries)
 	}
-	entries := map[Key]*entry{}
+	entries := map[K]*entry[R]{}
 	for key := range f.joined {
 		entries[key] = f.entries[key]
 	}
@@ -230,7 +253,7 @@ func (f *feed) begin(all bool) map[Key]*entry {
 }
 
 // read updates the rows of entries. If these are all entries, it also updates f.problems when that is due.
-func (f *feed) read(ctx context.Context, entries map[Key]*entry, all bool) error {
+func (f *feed[K, R]) read(ctx context.Context, entries map[K]*entry[R], all bool) error {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -239,7 +262,7 @@ func (f *feed) read(ctx context.Context, entries map[Key]*entry, all bool) error
 	keys := slices.Collect(maps.Keys(entries))
 	known := make([]string, len(keys))
 	for i, key := range keys {
-		known[i] = entries[key].row.Digest
+		known[i] = entries[key].known
 	}
 	changed, snapshot, err := f.source.Changes(ctx, keys, known)
 	if err != nil {
@@ -247,9 +270,11 @@ func (f *feed) read(ctx context.Context, entries map[Key]*entry, all bool) error
 	}
 	f.snapshot = snapshot
 	for key, row := range changed {
-		if entries[key].row = row; f.problems[key] != nil {
+		e := entries[key]
+		if f.problems[key] != nil && row.Content() != e.row.Content() {
 			f.nextCheck = time.Time{} // the problem has probably ended
 		}
+		e.row, e.known = row, row.Content()
 	}
 	began := time.Now()
 	if !all || began.Before(f.nextCheck) {
@@ -265,13 +290,13 @@ func (f *feed) read(ctx context.Context, entries map[Key]*entry, all bool) error
 
 // deliver passes the rows of entries to their watchers, or failure if it has an error. Unless toAll is set, it skips
 // the watchers that have had no row. It returns the number of watchers for which the result was new.
-func (f *feed) deliver(entries map[Key]*entry, failure Result, toAll bool) (delivered int) {
+func (f *feed[K, R]) deliver(entries map[K]*entry[R], failure Result[R], toAll bool) (delivered int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for key, e := range entries {
 		result := failure
 		if failure.Err == nil {
-			if result = (Result{Row: e.row, Err: f.problems[key]}); result.Err != nil {
+			if result = (Result[R]{Row: e.row, Err: f.problems[key]}); result.Err != nil {
 				result.Cause = result.Err.Error()
 			}
 		}
@@ -286,9 +311,9 @@ func (f *feed) deliver(entries map[Key]*entry, failure Result, toAll bool) (deli
 
 // offer puts the result of a read into the mailbox, and reports whether it did. It skips a result that the watcher has
 // already. It withholds a row from a standby that is behind, and reports that if it lasts.
-func (w *watcher) offer(result Result, read Snapshot) bool {
+func (w *watcher[R]) offer(result Result[R], read Snapshot) bool {
 	switch {
-	case result.Digest == "": // the read has failed
+	case result.Row.Content() == "": // the read has failed
 	case read.covers(w.seen):
 		w.seen, w.behindSince = read, time.Time{}
 	case w.behindSince.IsZero():
@@ -297,9 +322,9 @@ func (w *watcher) offer(result Result, read Snapshot) bool {
 	case time.Since(w.behindSince) < grace:
 		return false
 	default:
-		result = Result{Err: errBehind, Cause: "behind"}
+		result = Result[R]{Err: errBehind, Cause: "behind"}
 	}
-	if w.digest == result.Digest && w.cause == result.Cause {
+	if w.digest == result.Row.Content() && w.cause == result.Cause {
 		return false
 	}
 	select {
@@ -307,6 +332,6 @@ func (w *watcher) offer(result Result, read Snapshot) bool {
 	default:
 	}
 	w.mailbox <- result
-	w.digest, w.cause = result.Digest, result.Cause
+	w.digest, w.cause = result.Row.Content(), result.Cause
 	return true
 }
