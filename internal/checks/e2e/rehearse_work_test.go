@@ -122,7 +122,7 @@ func (r permitRelease) app(t *testing.T, pool *pgxpool.Pool) *daybook.App {
 		daybook.Handle(app, "permit.archive", func(context.Context, string, permitArchive) (bus.Reply, error) { return bus.Reply{}, nil })
 	}
 	if !slices.Contains(r.without, "job") {
-		app.Schedule(schedule.Job{Name: "census", Cron: "0 0 29 2 *", Run: func(context.Context, schedule.Firing) error { return nil }})
+		app.Schedule(schedule.Job{Name: "census", Cron: "0 0 29 2 *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})
 	}
 	app.Sagas(slices.DeleteFunc(r.sagas(), func(d saga.Definition) bool { return slices.Contains(r.without, d.Name()) })...)
 	return app

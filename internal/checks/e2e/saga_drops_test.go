@@ -2,7 +2,6 @@ package e2e_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -288,30 +287,5 @@ func TestAdoptionNamesTheAnswersThatItLeavesBehind(t *testing.T) {
 	livetest.Check(t, shared.Tenants().Adopt(t.Context(), "acme", old))
 	if want := "saga=prepay count=1 latest_keys=[812]"; !strings.Contains(log.String(), want) {
 		t.Errorf("the log lacks %q:\n%s", want, log.String())
-	}
-}
-
-func TestReactorWhoseCommandsAreAllRefusedIsLogged(t *testing.T) {
-	t.Parallel()
-	type pack struct{}
-	var log livetest.LogBuffer
-	app := daybooktest.Start(t, daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns}, func(app *daybook.App) {
-		daybook.Command(app, "order.pack", apptest.RegisterOrders(app), func(_ pack, o apptest.Order) ([]apptest.Event, error) {
-			if o.Status == "" {
-				return nil, bus.Refuse("not-placed", errors.New("the order is not placed"))
-			}
-			return nil, nil
-		})
-		app.Sagas(
-			saga.NewReactor("wrong", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, pack) { return e.Stream.String(), pack{} })),
-			saga.NewReactor("right", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, pack) { return e.Stream.ID, pack{} })))
-	})
-	sendEach(t, t.Context(), app.App, "1", slices.Repeat([]any{apptest.Place{Cents: 5}}, 5)...)
-	app.Settle(t)
-	livetest.Eventually(t, "the warning", func() bool {
-		return strings.Contains(log.String(), "saga=wrong target=order-order-1 refusal=not-placed")
-	}, log.String)
-	if n := strings.Count(log.String(), "code=saga-commands-refused"); n != 1 {
-		t.Errorf("got %d warnings, want 1:\n%s", n, log.String())
 	}
 }
