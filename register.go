@@ -132,6 +132,8 @@ func (a *App) registerCommand(name string, repository any, option bus.TypeOption
 //
 // To refuse the command, return a decision's error, an error that the App's aggregates or commands declare with
 // [aggregate.Refuses], or [bus.Refuse]. Any other error is a fault.
+//
+// A process or flow may send the command only if opts include [bus.CallsOut].
 func Handle[C any](app *App, name string, handler func(ctx context.Context, id string, command C) (bus.Reply, error),
 	opts ...bus.TypeOption) {
 	app.register(func(*wiring.Program) error {

@@ -235,7 +235,7 @@ func TestDuplicateOfATransactionSurvivesReleases(t *testing.T) {
 				return err
 			})
 			return bus.Reply{}, err
-		})
+		}, bus.CallsOut())
 	})
 	asNumber := func(app *daybook.App, p pots) {
 		daybook.Transaction(app, "pot.pour", func(ctx context.Context, w *aggregate.Work, c pour) (int64, error) {

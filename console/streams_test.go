@@ -135,7 +135,7 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 		daybook.Command(app, "tab.charge", daybook.Aggregate(app, tabType), func(c tabCharged, _ tab) ([]any, error) { return []any{c}, nil })
 		daybook.Handle(app, "tab.print", func(context.Context, string, printTab) (bus.Reply, error) {
 			return bus.Reply{}, errors.New("out of paper")
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 		app.Sagas(saga.Define(saga.Process[state]{
 			Name: "billing", Version: 1, Events: tabEvents,
 			Start: saga.StartOn(func(e saga.Event[tabOpened]) state { return state{e.Stream.ID} }),

@@ -18,13 +18,12 @@ const logDropsTimeout = 2 * time.Second
 
 // FailOnDrops makes the test fail, at its end, if a saga has dropped an answer. By
 // default that is only logged. An answer whose key still has no instance then counts as dropped. Config.Accept
-// exempts a saga that drops events on purpose. The findings saga-command-repeated, saga-effect-left and
-// saga-refusal-undeclared fail no test.
+// exempts a saga that drops events on purpose. The findings saga-command-repeated and saga-effect-left fail no test.
 func (a *App) FailOnDrops(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
 		t.Helper()
-		exempt := []string{flow.CodeCommandRepeated, flow.CodeEffectLeft, flow.CodeRefusalUndeclared}
+		exempt := []string{flow.CodeCommandRepeated, flow.CodeEffectLeft}
 		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf, exempt...), a.failForEarlyAnswers(t)); err != nil {
 			t.Errorf("daybooktest: FailOnDrops: %v", err)
 		}

@@ -285,6 +285,11 @@ func (m *afterMachine) send(r *recorder) {
 		r.i.Steps = append(r.i.Steps, flow.Step{Name: sendStep, BeganAt: r.now})
 	}
 	s := r.i.Step(sendStep)
+	r.cancelTimers(dueTimer, sendStep+flow.RetryTimer)
+	if s.KeyIntent > 0 { // the command has failed, and its handler may have passed its ID to a provider
+		r.rerun(s, flow.Do, flow.Retry{})
+		return
+	}
 	d := r.i.Data.(delayed)
 	s.Intent++
 	s.State, s.SentAt, s.Sent = flow.Waiting, r.now, describeCommand(d.Name, d.To)
@@ -292,7 +297,6 @@ func (m *afterMachine) send(r *recorder) {
 		ID: flow.CommandID(r.i.Ref, sendStep, flow.Do, s.Intent), Step: sendStep, Direction: flow.Do, Intent: s.Intent,
 		Type: d.Type, Target: d.Target, ContentType: d.ContentType, Data: d.Data,
 	})
-	r.cancelTimers(dueTimer, sendStep+flow.RetryTimer)
 	r.note("sent", sendStep, s.Sent)
 }
 
@@ -313,7 +317,6 @@ func (m *afterMachine) onReply(r *recorder, s *flow.Step) {
 		r.note("refused", sendStep, text)
 		m.end(r, "the handler refused the command")
 	default:
-		r.closeDo(sendStep, s.Intent)
 		r.retryIndefinitely(s, flow.Do, text, "sends "+s.Sent+" again")
 	}
 }

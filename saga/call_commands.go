@@ -21,7 +21,9 @@ func (r *recorder) prepareCall(c *flow.Command, call *callPlan, state any, keyIn
 	if err != nil {
 		return "", fmt.Errorf("saga: encode the state of %s: %w", r.i.Ref, err)
 	}
-	id := flow.CommandID(r.i.Ref, c.Step, flow.Do, keyIntent)
+	ref := r.i.Ref
+	ref.Salt = uuid.Nil // the key has the start event and the epoch anyway
+	id := flow.CommandID(ref, c.Step, flow.Do, keyIntent)
 	request := flow.CallRequest{
 		Type: call.commandType, Seed: uuid.NewSHA1(r.i.StartedBy, id[:]), Epoch: r.i.KeyEpoch, Item: item,
 		ContentType: stored.ContentType(call.state), Data: data,

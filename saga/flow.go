@@ -106,9 +106,8 @@ const (
 	// ReplyFailed means that the dispatcher gave up on the command. It has no effect in the store and never will, but
 	// its external effects are unknown.
 	//
-	// A refusal arrives as ReplyFailed, with its code, if its handler has written something first. So does an error
-	// that a handler returns without bus.Refuse, if the flow sends an undo or another command only after a failure.
-	// The suspicion saga-refusal-undeclared reports that, until the handler uses bus.Refuse or bus.Permanent.
+	// A refusal arrives as ReplyFailed, with its code, if its handler has written something first or has used
+	// bus.Permanent. If a handler that calls out refuses in any other way than with bus.Refuse, the instance is stuck.
 	ReplyFailed = flow.ReplyFailed
 )
 
@@ -228,6 +227,7 @@ func (fx *Effects) Send(name, to string, payload any) {
 
 // Undo sends a command that compensates the latest command of that name and [Item]. Its handler finds the ID of that
 // command in bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
+// If it only appends and has stored nothing, the undo succeeds without running.
 //
 // A command has one undo. A second is an invalid effect, unless the first has failed, or the reaction is to a late
 // result or event of the command.
@@ -242,15 +242,15 @@ func (fx *Effects) Undo(name, to string, payload any) {
 		fx.fail(fmt.Errorf("saga: %s: undo %q: %w", fx.i.Ref, Item(name, item), err))
 		return
 	}
-	undoes := command.Intent
+	undoes, condition := command.Intent, fx.undoCondition(command)
 	s := fx.makeRoomForUndo(command)
 	s.UndoIntent++
 	s.State = flow.Undoing
 	s.SentAt = fx.now
-	s.Undoes = undoes
+	s.Undoes, s.UndoIf = undoes, condition
 	fx.clearStuck(name)
 	sent, err := fx.addCommand(flow.Command{
-		Step: name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, name, flow.Do, undoes),
+		Step: name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, name, flow.Do, undoes), UndoIf: condition,
 	}, to, payload)
 	if err != nil {
 		fx.fail(err)

@@ -118,7 +118,6 @@ func (fx *Effects) onClosedReply(s *flow.Step, r *flow.Reply) {
 		fx.fx.Ignored++
 		return
 	}
-	fx.warnOfUnheardEffect(s, r)
 	fx.ignore(s.Name, replyText(r)+", after the instance had ended")
 }
 

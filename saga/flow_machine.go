@@ -247,8 +247,11 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		fx.fx.Ignored++
 		return nil
 	}
-	if r.State == flow.ReplyRefused && o.Direction == flow.Do && o.Intent == s.Intent && s.State == flow.Waiting {
-		r = m.weighRefusal(fx, s, r)
+	if o.Direction == flow.Do && o.Intent == s.Intent && s.State == flow.Waiting {
+		var held bool
+		if r, held = fx.weighReply(s, r); held {
+			return nil
+		}
 	}
 	if s.Call {
 		return m.onCallReply(fx, s, o, &r)
@@ -270,7 +273,6 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		fx.fx.Ignored++ // a duplicate, or an operator has already set the result
 		return nil
 	case !undo && !done:
-		fx.warnOfUnheardEffect(s, &r)
 		fx.ignore(s.Name, fmt.Sprintf("attempt %d: %s, after it had been replaced, undone or answered", o.Intent, text))
 		return nil
 	default:

@@ -280,7 +280,7 @@ func TestDelayedCommandSuccessClearsStuck(t *testing.T) {
 		t.Helper()
 		for _, in := range []flow.Input{
 			{Timer: timer},
-			{Reply: &flow.Reply{State: state}, Origin: flow.Origin{Step: "send", Direction: flow.Do, Intent: n}},
+			{Reply: &flow.Reply{State: state}, Origin: flow.Origin{Step: "send", Direction: flow.Do, Intent: 1}}, // it keeps its ID
 		} {
 			in.Now = noon.Add(time.Duration(n) * time.Hour)
 			if _, err := m.React(t.Context(), stubPreparer{}, i, in); err != nil {

@@ -50,7 +50,7 @@ func (w *model) deliver() error {
 	}
 	reply := &flow.Reply{Command: m.origin.ID, State: m.reply}
 	if _, acted := w.effective[m.origin.ID]; acted && m.reply == flow.ReplyRefused {
-		reply.Effect = refusals.Possible
+		reply.Effect = refusals.Evident
 	}
 	return w.react(flow.Input{Reply: reply, Origin: m.origin})
 }

@@ -29,10 +29,10 @@ func (t *transition) addPlanned(c flow.Command, plan commandPlan, state any, key
 	return sent, err
 }
 
-// keepKey makes the next call of a step reuse the idempotency key of the latest, whose outcome or result is unknown.
-// An undo ends the reuse.
+// keepKey makes the next call or command of a step reuse the idempotency key of the latest, whose outcome or result is
+// unknown. An undo ends the reuse.
 func keepKey(s *flow.Step) {
-	if s.Call {
+	if s.Call || !s.Carried {
 		s.KeyIntent = cmp.Or(s.KeyIntent, s.Intent)
 	}
 }

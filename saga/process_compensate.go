@@ -141,7 +141,11 @@ func (t *transition) endWithoutUndo(step *stepPlan, s *flow.Step) {
 
 // sendUndo sends a step's undo with a new intent. If restart is set, it also resets the undo's attempts and deadline.
 func (t *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error {
+	if t.hasNoEffect(s) {
+		return t.onUndone(step, s, "nothing to undo: its command has had no effect")
+	}
 	if t.i.Extra[lateResultExtra+s.Name] != "" {
+		s.UndoIf = undoCondition(s)
 		t.repeatUndo(s, restart)
 		return nil
 	}
@@ -157,6 +161,7 @@ func (t *transition) sendUndoFrom(state any, step *stepPlan, s *flow.Step, resta
 	if s.State == flow.Waiting && !s.Answered {
 		t.i.Extra[unansweredExtra+s.Name] = "1"
 	}
+	s.UndoIf = undoCondition(s)
 	t.cancelRetries(s)
 	s.Undos++
 	s.UndoIntent = s.Undos
@@ -165,7 +170,7 @@ func (t *transition) sendUndoFrom(state any, step *stepPlan, s *flow.Step, resta
 	if restart {
 		t.restartUndo(s)
 	}
-	sent, err := t.addUndoCommand(step, s.UndoIntent, s.Undoes, s.UndoAttempts, state)
+	sent, err := t.addUndoCommand(step, s.UndoIntent, s.Undoes, s.UndoAttempts, s.UndoIf, state)
 	if err != nil {
 		return err
 	}
@@ -190,10 +195,10 @@ func (t *transition) setUndoDeadline(s *flow.Step) {
 
 // addUndoCommand records the undo for the command with intent undoes, built from state, and returns its description.
 // failed is the number of earlier attempts.
-func (t *transition) addUndoCommand(step *stepPlan, intent, undoes, failed int, state any) (string, error) {
+func (t *transition) addUndoCommand(step *stepPlan, intent, undoes, failed int, condition flow.Condition, state any) (string, error) {
 	sent, err := t.addPlanned(flow.Command{
 		Step: step.name, Direction: flow.Undo, Intent: intent, Undoes: flow.CommandID(t.i.Ref, step.name, flow.Do, undoes),
-		Retry: t.m.undoRetry.remaining(failed),
+		Retry: t.m.undoRetry.remaining(failed), UndoIf: condition,
 	}, step.undo, state, t.keyIntentOf(step.name, undoes))
 	if err == nil {
 		t.note("undo", step.name, sent)
@@ -205,6 +210,9 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 	if t.i.Extra[sideUndoExtra(step.name, t.in.Origin.Intent)] != "" {
 		t.onSideUndoReply(step, text)
 		return nil
+	}
+	if t.in.Origin.Intent == s.UndoIntent && t.in.Reply.AnswersProbe() && undoing(s) {
+		return t.onProbed(step, s)
 	}
 	if t.in.Origin.Intent == s.UndoIntent && s.ReplacesUndo() {
 		return t.sendUndo(step, s, false)
@@ -334,7 +342,7 @@ func (t *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent in
 	}
 	s.Undos++
 	t.i.Extra[sideUndoExtra(step.name, s.Undos)] = "1"
-	_, err = t.addUndoCommand(step, s.Undos, intent, 0, state)
+	_, err = t.addUndoCommand(step, s.Undos, intent, 0, "", state)
 	return err
 }
 

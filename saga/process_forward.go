@@ -136,7 +136,8 @@ func (t *transition) startStep(step *stepPlan) error {
 // sendDo sends a step's command with a new intent. If restart is set, it also restarts the step's deadline.
 func (t *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
 	s.Carried, s.Answered = false, s.Answered && s.KeyIntent > 0 // an answer is valid for all calls with its key
-	delete(t.i.Extra, refusedExtra+s.Name)                       // it stays if a release that does not know it has finished the undo
+	s.Void = false
+	delete(t.i.Extra, refusedExtra+s.Name) // it stays if a release that does not know it has finished the undo
 	err := t.send(s, flow.Do, step.send, step.retry)
 	if s.KeyIntent > 0 && step.undo.isSet() {
 		t.i.Extra[keyExtra(step.name, s.Intent)] = strconv.Itoa(s.KeyIntent)
@@ -147,7 +148,8 @@ func (t *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
 	return err
 }
 
-// send builds a command from the current state, and sends it with a new intent.
+// send builds a command from the current state, and sends it with a new intent. If its handler calls out, and the outcome
+// of the previous command is unknown, that one runs again instead: its ID is the provider's key.
 func (t *transition) send(s *flow.Step, direction flow.Direction, command commandPlan, retry Retry) error {
 	s.Intent++
 	s.State, s.SentAt, s.Call = flow.Waiting, t.now, command.call != nil
@@ -156,9 +158,18 @@ func (t *transition) send(s *flow.Step, direction flow.Direction, command comman
 	if err != nil {
 		return err
 	}
+	t.cancelRetries(s)
+	if last := len(t.fx.Commands) - 1; !s.Call && s.KeyIntent > 0 {
+		s.KeyIntent = 0
+		if t.fx.Commands[last].CallsOut {
+			t.fx.Commands = t.fx.Commands[:last]
+			s.Intent--
+			t.rerun(s, direction, c.Retry)
+			return nil
+		}
+	}
 	s.Sent = sent
 	t.note("sent", s.Name, sent)
-	t.cancelRetries(s)
 	return nil
 }
 

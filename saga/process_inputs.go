@@ -65,6 +65,7 @@ func (t *transition) onAnswer(step *stepPlan, answer answerPlan) error {
 	case answer.outcome == succeeded:
 		return t.onSuccess(step, s, intent, answer)
 	}
+	s.Void = s.Void || intent == s.Intent
 	// This answer resolves the unknown outcome of a pivot that was given up, or of a call that waits for a retry.
 	outcomeUnknown := t.i.State == flow.Running && (s.State == flow.Refused && step.pivot || s.State == flow.RetryLater && s.KeyIntent > 0)
 	if intent != s.Intent || s.State != flow.Waiting && !outcomeUnknown {
@@ -141,6 +142,9 @@ func (t *transition) successText() string {
 func undoSent(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1, s.Intent) }
 
 func (t *transition) onReply() error {
+	if t.in.Origin.Direction == flow.Do {
+		t.in.Reply = t.in.Reply.ForStep()
+	}
 	r, o := t.in.Reply, t.in.Origin
 	text := replyText(r)
 	if r.Late() && r.State == flow.ReplyFailed && o.Direction != flow.Do {
@@ -193,8 +197,9 @@ func (t *transition) onReply() error {
 // however late it arrives.
 func (t *transition) onExecuted(step *stepPlan, s *flow.Step) error {
 	latest := t.in.Origin.Intent == s.Intent
-	duplicate := latest && (s.Carried || s.State == flow.Done)
+	duplicate := latest && (s.Carried || s.State == flow.Done) || t.in.Origin.Intent <= s.Probed
 	s.Carried = s.Carried || latest
+	s.Void = s.Void || latest && t.in.Reply.Code == flow.CodeNoEvents && !step.succeedsOnReply
 	switch {
 	case duplicate:
 		t.fx.Ignored++

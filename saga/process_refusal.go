@@ -10,33 +10,51 @@ import (
 // is the refusal's code. It is stored.
 const refusedExtra = "refused:"
 
-// onRefusedReply handles the refusal of a step's latest command. If its handler may have had an effect, the step is
-// also undone.
+// onRefusedReply handles the refusal of a step's latest command. If its handler has had an effect, the step is also
+// undone. If that is unknown, or the step cannot be undone, an operator decides.
 func (t *transition) onRefusedReply(step *stepPlan, s *flow.Step, text string) error {
 	r := t.in.Reply
 	if _, repeated := t.i.Extra[refusedExtra+s.Name]; repeated && t.i.State != flow.Running {
 		t.fx.Ignored++
 		return nil
 	}
-	if r.Effect.NeedsUndo() && step.undo.isSet() {
+	switch {
+	case !r.Effect.NeedsUndo(), step.nothingToUndo != "":
+	case r.Effect == refusals.Evident && step.undo.isSet():
 		return t.undoRefused(step, s, text)
+	case t.i.State != flow.Running:
+		return t.onUnknownOutcome(step, s, text)
+	default:
+		t.holdRefusal(step, s)
+		return nil
 	}
 	t.foldRefusal(step, r.Code)
-	switch {
-	case step.nothingToUndo != "":
-	case step.afterPivot && !step.optional && !step.undo.isSet(): // the refusal makes the instance stuck
-	case r.Effect == refusals.Evident && step.pivot:
-		return t.onUnknownOutcome(step, s, replyText(r.AsFailure()))
-	default:
-		t.presumeNoEffect(step.name, r)
-	}
 	s.KeyIntent = 0
 	return t.refuse(step, s, text)
 }
 
+// holdRefusal makes the instance stuck at a step whose refusal may have left an effect. The step loses its deadline. It
+// stays Waiting, so that a compensation with another cause still undoes it.
+func (t *transition) holdRefusal(step *stepPlan, s *flow.Step) {
+	s.Text = replyText(t.in.Reply.AsFailure())
+	t.reportEnd(s, flow.StepFailed, s.Text)
+	keepKey(s)
+	t.closeStep(step, s)
+	t.markStuck(s.Name, flow.DeadLetter, heldRefusalText(t.in.Reply))
+}
+
+// heldRefusalText tells an operator why a refusal needs a decision.
+func heldRefusalText(r *flow.Reply) string {
+	text := replyText(r.AsFailure())
+	if r.Effect == refusals.Evident {
+		return text + "; the handler has refused after an effect, and the step has no undo"
+	}
+	return text + "; the handler has refused without saying whether it had an effect: " +
+		"let it return bus.Refuse if it had none and bus.Permanent otherwise, and retry the step, which keeps its ID; or check the effect, and answer the step"
+}
+
 // undoRefused sends the undo of a refused step, and goes on as after any refusal.
 func (t *transition) undoRefused(step *stepPlan, s *flow.Step, text string) error {
-	t.reportUndeclaredUndo(s)
 	code := t.in.Reply.Code
 	t.reportEnd(s, flow.StepRefused, text)
 	t.note("refused", s.Name, text)
@@ -70,13 +88,6 @@ func (t *transition) undoRefused(step *stepPlan, s *flow.Step, text string) erro
 	return t.compensate("")
 }
 
-// reportUndeclaredUndo reports the undo of a refused step whose effect is neither seen nor declared.
-func (t *transition) reportUndeclaredUndo(s *flow.Step) {
-	if t.in.Reply.Effect == refusals.Possible {
-		t.countGuess(flow.RefusalUndone, s.Name)
-	}
-}
-
 // onRefusalUndone continues after the undo of a refused step. The step then stands as if it had never had an effect.
 func (t *transition) onRefusalUndone(step *stepPlan, s *flow.Step, code string) error {
 	delete(t.i.Extra, refusedExtra+s.Name)
@@ -100,7 +111,6 @@ func (t *transition) onRefusalUndone(step *stepPlan, s *flow.Step, code string) 
 // onLateEffect undoes a step that was answered as refused before its handler's own refusal showed a possible effect.
 func (t *transition) onLateEffect(step *stepPlan, s *flow.Step) error {
 	unchanged := func(state, _ any, _ *eventstore.RecordedEvent) (any, error) { return state, nil }
-	t.reportUndeclaredUndo(s)
 	t.i.Extra[refusedExtra+s.Name] = t.in.Reply.Code
 	if t.isLeftOut(s) {
 		return t.onLeftOutSuccess(step, s, answerPlan{fold: unchanged})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
@@ -52,16 +51,6 @@ func (r *recorder) note(kind, step, text string) {
 func (r *recorder) ignore(step, text string) {
 	r.fx.Ignored++
 	r.note("ignored", step, text)
-}
-
-// presumeNoEffect reports that a refused step is not undone, unless it is known to have had no effect.
-func (r *recorder) presumeNoEffect(step string, refusal *flow.Reply) {
-	switch {
-	case refusal.Effect == refusals.NonePresumed:
-		r.fx.Guesses = append(r.fx.Guesses, flow.GuessAt{Guess: flow.GuessOnlyWrite, Step: step})
-	case refusal.Effect.NeedsUndo():
-		r.fx.Guesses = append(r.fx.Guesses, flow.GuessAt{Guess: flow.GuessNothingToUndo, Step: step})
-	}
 }
 
 // endStep records how a step or its undo has ended. What an operator decides is no result of the step's work.
@@ -108,6 +97,7 @@ func (r *recorder) prepare(c *flow.Command, to string, payload any) error {
 		return fmt.Errorf("saga: %s: prepare %T of %q: %w", r.i.Ref, payload, c.Step, err)
 	}
 	c.Type, c.Target, c.ContentType, c.Data, c.Payload = prepared.Type, prepared.Target, prepared.ContentType, prepared.Data, prepared.Payload
+	c.CallsOut = prepared.CallsOut
 	return nil
 }
 

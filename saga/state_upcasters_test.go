@@ -76,7 +76,7 @@ func newFineFixture(t *testing.T, d saga.Definition) *fineFixture {
 func (o *fineFixture) deploy(d saga.Definition) {
 	o.stop()
 	b := bus.New(bus.Config{})
-	bus.Handle(b, bus.TypeOf[fineRefund]("fine.refund", bus.EncodedAs(eventstore.JSON)), func(context.Context, fineRefund) (bus.Reply, error) {
+	bus.Handle(b, bus.TypeOf[fineRefund]("fine.refund", bus.EncodedAs(eventstore.JSON), bus.CallsOut()), func(context.Context, fineRefund) (bus.Reply, error) {
 		return bus.Reply{}, nil
 	})
 	livetest.Check(o, saga.Install(o.Context(), o.pool, d))

@@ -245,6 +245,7 @@ func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Part
 				}
 			}
 		}
+		c.checkEffects(v, sender)
 		for _, call := range v.Calls {
 			if sender, ok := sender.(flow.CallChecker); ok && !sender.HandlesCall(call.Type) {
 				c.addError(pathOf(call.Step), "pass the definition to commands.HandleCalls first", "field %s is a call, which has no handler", call.Field)

@@ -76,8 +76,6 @@ type dispatchState struct {
 	covered covered.Set
 	// handled is set once the handler has been called.
 	handled bool
-	// recognized is set if the last run counts as refused only because of the type or the declaration of its error.
-	recognized bool
 }
 
 // Send executes a command in this process and returns its result. The Go type of payload selects the handler. Send has
@@ -287,7 +285,7 @@ func (b *Bus) runChain(ctx context.Context, c *Command, state *dispatchState, ge
 		defer cancel()
 	}
 	reply, err := b.chain(ctx, c)
-	state.reportEffect(queued, reply, err)
+	state.reportEffect(queued, err)
 	if err == nil && reply.Repeated && keydetail.MustRollBack(ctx) {
 		err = &DuplicateError{Type: r.name, Reply: reply}
 	}
@@ -315,7 +313,6 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	}
 	state.handled = true
 	defer state.covered.PassTo(covered.From(state.base))
-	saysRefused := false
 	defer func() {
 		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
@@ -356,7 +353,6 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		} else if code, stored := aggregate.KeyRefusal(handlerCtx); err != nil && stored && !errors.As(err, new(*PanicError)) {
 			reply.Refused, reply.Code, reply.Stored = true, code, true // the same values that a repeat gets
 		}
-		state.recognized = reply.Refused && !saysRefused && !own
 	}()
 	defer b.recoverPanic(ctx, c, &err)
 	if refusal != nil {
@@ -366,7 +362,6 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	if errors.Is(err, ErrDuplicate) && state.keyed && aggregate.KeyRepeated(handlerCtx) {
 		err = nil // the handler has rolled back a transaction of its own, which the command's key guards
 	}
-	saysRefused = reply.Refused
 	if err != nil && c.refusedBeforeKey(handlerCtx, reply, err) {
 		return c.preferFirstSuccess(handlerCtx, reply, err)
 	}

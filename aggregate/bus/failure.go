@@ -18,8 +18,8 @@ const maxCode = 200
 // of valid text. The result wraps err and has the same text. Refuse returns nil if err is nil.
 //
 // The error of an aggregate's decision is already a refusal. So is a handler's error that [aggregate.Refuses] declares,
-// except in the function of a saga.Call. That declaration does not say that the handler had no effect, so a saga undoes
-// its step, and reports the suspicion saga-refusal-undeclared.
+// except in the function of a saga.Call. That declaration does not say that the handler had no effect, so the instance
+// of a saga is stuck after such an error; see [CallsOut].
 func Refuse(code string, err error) error {
 	if err == nil {
 		return nil

@@ -32,6 +32,9 @@ func (r *registration) add(b *Bus, addressing routing, h Handler) {
 	if r.name == "" {
 		r.fail("the type has no name: pass the result of bus.TypeOf")
 	}
+	if r.config.callsOut && (addressing.ofAggregate || addressing.ofWork) {
+		r.fail("the type has CallsOut, but a decision must only append: remove the option, or write a handler with Handle")
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	current, added := b.routes.Load(), newRoute(r, addressing, h)

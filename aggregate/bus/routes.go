@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"reflect"
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -20,6 +21,20 @@ func (b *Bus) RouteInfo(name string) (info stage.Info) {
 		info = r.info
 	}
 	return info
+}
+
+// Undeclared returns the wire names of the types of [Handle] that lack [CallsOut], by Go type. It exists for package
+// commands.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
+func (b *Bus) Undeclared() map[reflect.Type]string {
+	names := map[reflect.Type]string{}
+	for goType, r := range b.routes.Load().byType {
+		if !r.info.Pure && !r.callsOut {
+			names[goType] = r.name
+		}
+	}
+	return names
 }
 
 // Outcomes returns the store that has the outcomes of the bus's commands, or nil if the bus lacks [Idempotent].

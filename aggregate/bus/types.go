@@ -34,7 +34,8 @@ type commandType struct {
 // Name returns the wire name.
 func (t CommandType[C]) Name() string { return t.core.name }
 
-// TypeOption configures a command type; see [EncodedAs], [Receiver], [Target], [Upcasters], [WithLimit] and [WithoutKey].
+// TypeOption configures a command type; see [CallsOut], [EncodedAs], [Receiver], [Target], [Upcasters], [WithLimit] and
+// [WithoutKey].
 type TypeOption func(*typeConfig)
 
 type typeConfig struct {
@@ -43,6 +44,7 @@ type typeConfig struct {
 	target     func(payload any) string
 	targetType reflect.Type // the parameter type of the function passed to Target
 	withoutKey bool
+	callsOut   bool
 	limit      *Limit
 	receiver   *stage.Destination
 	nilTarget  bool // Target was given nil
@@ -67,6 +69,13 @@ func Target[C any](key func(C) string) TypeOption {
 // cover. A repeated command may then cause those effects again. If [Retry] or a dispatcher runs the handler again,
 // the commands and appends that it repeats with its context take effect once.
 func WithoutKey() TypeOption { return func(c *typeConfig) { c.withoutKey = true } }
+
+// CallsOut declares that the handler of the type may have effects which the store does not show, such as a charge at a
+// provider. A process or flow may send a command of [Handle] only if its type has this option.
+//
+// The handler refuses with [Refuse] if it has had no effect, and with [Permanent] if it may have had one. After any other
+// refusal, the instance is stuck. The undo of its step also runs when the outcome is unknown, and may run twice.
+func CallsOut() TypeOption { return func(c *typeConfig) { c.callsOut = true } }
 
 // TypeOf gives the struct type C a wire name such as "account.withdraw". Commands are stored and sent under that name,
 // so keep it when the Go type is renamed or moved.
@@ -148,6 +157,7 @@ type route struct {
 	routing
 	info       stage.Info
 	withoutKey bool
+	callsOut   bool
 	chain      *upcast.Chain
 	logger     *slog.Logger
 	strict     bool
@@ -162,7 +172,7 @@ type route struct {
 func newRoute(t *registration, addressing routing, handle Handler) *route {
 	r := &route{
 		name: t.name, goType: t.goType, codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
-		handle: handle, chain: t.chain, serverFields: t.serverFields, validate: t.validate,
+		handle: handle, chain: t.chain, serverFields: t.serverFields, validate: t.validate, callsOut: t.config.callsOut,
 		info: stage.Info{
 			Pure: addressing.ofAggregate || addressing.ofWork, Transaction: addressing.ofWork, MakesID: addressing.makesID, Result: addressing.result,
 			WithoutKey: t.config.withoutKey, Limit: (*stage.Limit)(t.config.limit),

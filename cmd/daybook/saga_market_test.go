@@ -192,7 +192,7 @@ func (m *market) start() {
 	})
 	daybook.Handle(m.app, "stall.call", func(context.Context, string, callStall) (bus.Reply, error) {
 		return bus.Reply{}, bus.Permanent(errors.New("no such number"))
-	}, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
 	m.app.Sagas(basketSaga(), rentalSaga(),
 		saga.After("reminder", time.Millisecond, marketEvents,
 			saga.When(func(e saga.Event[reminderSet]) (string, useStall) { return e.Payload.Stall, useStall{} }), saga.Unless()),

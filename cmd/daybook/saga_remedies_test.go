@@ -94,7 +94,7 @@ func (b *faults) definitions() []saga.Definition {
 // bus returns a bus whose handler fails as the mode says, such as "refused:ship" or "failed:pay".
 func (b *faults) bus(store *postgres.Store) *bus.Bus {
 	commandBus := bus.New(bus.Config{}, bus.Idempotent(store))
-	bus.Handle(commandBus, bus.TypeOf[doErrand]("errand.do", bus.WithoutKey()), func(ctx context.Context, c doErrand) (bus.Reply, error) {
+	bus.Handle(commandBus, bus.TypeOf[doErrand]("errand.do", bus.WithoutKey(), bus.CallsOut()), func(ctx context.Context, c doErrand) (bus.Reply, error) {
 		how, step, _ := strings.Cut(c.Mode, ":")
 		switch {
 		case step != c.Step || !b.Load():

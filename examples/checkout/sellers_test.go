@@ -25,7 +25,6 @@ func TestLateAcceptanceOpensThePartAgain(t *testing.T) {
 	aggregatetest.For(t, seller.Type).
 		When(seller.Accept(r).Decide).ThenError(seller.ErrNotOffered).
 		When(seller.Withdraw(r).Decide).Then().
-		When(seller.VoidLabel(r).Decide).Then().
 		When(seller.Offer(r).Decide).Then(seller.Offered(r)).
 		When(seller.Withdraw(r).Decide).Then(seller.Withdrawn(r)).
 		When(seller.Withdraw(r).Decide).Then().

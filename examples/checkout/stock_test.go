@@ -28,10 +28,10 @@ func TestRelease(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, stock.Type).
 		Given(stock.Received{Quantity: 3}, stock.Reserved{Order: "1", Quantity: 2}, stock.Reserved{Order: "2", Quantity: 1}).
-		When(stock.Release{SKU: "kettle", Order: "1"}.Decide).Then(stock.Released{Order: "1", Quantity: 2}).
-		When(stock.Release{SKU: "kettle", Order: "1"}.Decide).Then().
+		When(stock.Release{SKU: "kettle", Order: "1", Quantity: 2}.Decide).Then(stock.Released{Order: "1", Quantity: 2}).
 		When(stock.TakeOut{SKU: "kettle", Order: "1"}.Decide).ThenError(stock.ErrNotReserved).
-		ThenState(stock.Item{Received: 3, Available: 2, Reserved: map[string]int64{"2": 1}})
+		When(stock.Release{SKU: "kettle", Order: "2"}.Decide).Then(stock.Released{Order: "2", Quantity: 1}).
+		ThenState(stock.Item{Received: 3, Available: 3, Reserved: map[string]int64{}})
 }
 
 func TestTakeOut(t *testing.T) {
@@ -39,6 +39,5 @@ func TestTakeOut(t *testing.T) {
 	aggregatetest.For(t, stock.Type).
 		Given(stock.Received{Quantity: 3}, stock.Reserved{Order: "1", Quantity: 2}, stock.Reserved{Order: "2", Quantity: 1}).
 		When(stock.TakeOut{SKU: "kettle", Order: "1"}.Decide).Then(stock.Shipped{Order: "1", Quantity: 2}).
-		When(stock.Release{SKU: "kettle", Order: "1"}.Decide).Then().
 		ThenState(stock.Item{Received: 3, Shipped: 2, Reserved: map[string]int64{"2": 1}})
 }

@@ -65,7 +65,7 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 			err = bus.Refuse(code, err) // tells the saga that nothing has happened
 		}
 		return bus.Reply{Token: receipt.Token, Repeated: receipt.Repeated}, err
-	})
+	}, bus.CallsOut())
 
 	app.Sagas(checkout.Sagas(instantProvider{daybook.Aggregate(app, payment.Type)})...)
 	restock := func(sku string) func(context.Context, schedule.Firing) error {

@@ -42,7 +42,7 @@ func registerShop(app *daybook.App) {
 			return bus.Reply{}, bus.Permanent(errors.New("550 mailbox unavailable"))
 		}
 		return bus.Reply{}, nil
-	}, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
 	var charges atomic.Int64
 	charge := saga.Call(func(context.Context, orderState, saga.Invocation) (int, error) {
 		if charges.Add(1) <= 3 {

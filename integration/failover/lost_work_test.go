@@ -123,7 +123,7 @@ func TestWorkOfLostCommitsIsDropped(t *testing.T) {
 		}
 		_, err := moves.Handle(ctx, id, func(string) ([]stockMove, error) { return []stockMove{stockMove(m)}, nil })
 		return bus.Reply{}, err
-	})
+	}, bus.CallsOut())
 	apptest.Start(t, app)
 	record := func(event any) {
 		livetest.Eventually(t, "the event is stored", func() bool {

@@ -58,7 +58,7 @@ func registerShop(app *daybook.App) {
 	daybook.Handle(app, "order.ship", func(ctx context.Context, id string, c ship) (bus.Reply, error) {
 		_, err := parcels.Handle(ctx, id, func(int) ([]booked, error) { return []booked{booked(c)}, nil })
 		return bus.Reply{}, err
-	})
+	}, bus.CallsOut())
 	app.Project(effects)
 	book := func(o order) string { return strconv.FormatInt(o.Number%50, 10) }
 	app.Sagas(saga.Define(saga.Process[order]{

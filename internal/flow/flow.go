@@ -17,6 +17,9 @@ import (
 type Ref struct {
 	Saga, Key string // with tenants, the key is "tenant/key"
 	Run       int    // from 1
+	// Salt makes the IDs of the run's commands differ from those in other stores. It is zero for a run that release 0.7
+	// has begun, and in a Ref that only names a run.
+	Salt uuid.UUID
 }
 
 func (r Ref) String() string { return fmt.Sprintf("%s %q run %d", r.Saga, r.Key, r.Run) }
@@ -47,6 +50,9 @@ const (
 
 var commandIDs = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:saga:commands"))
 
+// SaltExtra is the entry of Instance.Extra that holds Ref.Salt. It is stored.
+const SaltExtra = "salt:"
+
 // CommandID returns the ID of a step's command. The intent numbers the distinct commands of a step and direction, from
 // 1. A resent command keeps its intent, and therefore its ID. IDs are stored, so the derivation must not change.
 func CommandID(ref Ref, step string, direction Direction, intent int) uuid.UUID {
@@ -55,7 +61,7 @@ func CommandID(ref Ref, step string, direction Direction, intent int) uuid.UUID 
 		name = append(strconv.AppendInt(name, int64(len(part)), 10), ':')
 		name = append(name, part...)
 	}
-	return uuid.NewSHA1(commandIDs, name)
+	return uuid.NewSHA1(cmp.Or(ref.Salt, commandIDs), name)
 }
 
 // StepState is the state of one step of an instance.
@@ -91,7 +97,7 @@ type Step struct {
 	Marked       bool      `json:"marked,omitempty"`       // an operator set the outcome
 	Call         bool      `json:"call,omitempty"`         // the step's command is a saga.Call
 	LacksResult  bool      `json:"lacksResult,omitempty"`  // an operator's answer must supply the result of the call
-	KeyIntent    int       `json:"keyIntent,omitempty"`    // intent of a call with an unknown outcome, whose key later calls reuse
+	KeyIntent    int       `json:"keyIntent,omitempty"`    // intent of a command with an unknown outcome, whose key later ones reuse
 	Answered     bool      `json:"answered,omitempty"`     // a success event arrived before the result of the call, or a flow has heard an event of the command
 	Text         string    `json:"text,omitempty"`         // reason for the refusal or the latest failure
 	Sent         string    `json:"sent,omitempty"`         // description of the latest command or undo, such as "TakePayment to 42"
@@ -103,6 +109,12 @@ type Step struct {
 	// The times of the first failures that Attempts and UndoAttempts count. Rows of older releases lack them.
 	FailedAt     time.Time `json:"failedAt,omitzero"`
 	UndoFailedAt time.Time `json:"undoFailedAt,omitzero"`
+
+	// UndoIf is the condition of the latest undo, and Probed the highest intent for which a [Probe] was answered.
+	UndoIf Condition `json:"undoIf,omitempty"`
+	Probed int       `json:"probed,omitempty"`
+	// Void is set if the latest command has stored no effect: no event at all, or one that refuses or fails the step.
+	Void bool `json:"void,omitempty"`
 
 	// Outlives is set if the reaction that ended a flow sent the step's latest command. The ending leaves it open.
 	Outlives bool `json:"outlives,omitempty"`
@@ -264,11 +276,13 @@ type Command struct {
 	Again     bool      // the command was sent before, and its stored payload is resent
 	Rerun     bool      // with Again: the command has a result, which is discarded so that the handler runs again
 	Retry     Retry     // how the dispatcher retries the handler's errors
+	UndoIf    Condition // for an undo
 
 	// The Sender's Prepare method sets these fields.
 	Type, Target, ContentType string
 	Data                      []byte
-	Payload                   any // for tests and [CheckCopies]
+	Payload                   any  // for tests and [CheckCopies]
+	CallsOut                  bool // its handler is not a decision
 }
 
 // Retry is the part of a step's retry policy that is left for one command. The zero value selects the dispatcher's

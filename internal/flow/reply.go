@@ -1,5 +1,7 @@
 package flow
 
+import "github.com/daybook-go/daybook/internal/command/refusals"
+
 // MaxResult is the size limit of a command's encoded result, in bytes.
 const MaxResult = 1 << 20
 
@@ -20,4 +22,18 @@ func (r *Reply) AsFailure() *Reply {
 	failure := *r
 	failure.State = ReplyFailed
 	return &failure
+}
+
+// CodeInvalid is the code of a command that cannot be decoded, or has failed its validation. It is stored.
+const CodeInvalid = "invalid"
+
+// ForStep returns the reply to a step's command as the step takes it. An invalid command that has never reached its
+// handler is refused, although its operation has failed.
+func (r *Reply) ForStep() *Reply {
+	if r.State != ReplyFailed || r.Code != CodeInvalid || r.Effect != refusals.NoEffect {
+		return r
+	}
+	refusal := *r
+	refusal.State = ReplyRefused
+	return &refusal
 }

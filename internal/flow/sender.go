@@ -1,6 +1,11 @@
 package flow
 
-import "reflect"
+import (
+	"context"
+	"reflect"
+
+	"github.com/google/uuid"
+)
 
 // CommandChecker is implemented by a saga.Sender that can tell at start-up whether a command has a handler.
 type CommandChecker interface {
@@ -11,4 +16,16 @@ type CommandChecker interface {
 // CallChecker is implemented by a saga.Sender that can tell at start-up whether a [Call] has a handler.
 type CallChecker interface {
 	HandlesCall(commandType string) bool
+}
+
+// EffectChecker is implemented by a saga.Sender that can tell at start-up which commands may have undeclared effects.
+type EffectChecker interface {
+	// Undeclared returns the wire names of the types that have a handler of their own and lack bus.CallsOut.
+	Undeclared() map[reflect.Type]string
+}
+
+// StoreIdentifier is implemented by a saga.Sender whose commands may reach a provider that several stores share.
+type StoreIdentifier interface {
+	// FirstEpoch returns the epoch with which the store was created. A restore keeps it.
+	FirstEpoch(ctx context.Context) (uuid.UUID, error)
 }

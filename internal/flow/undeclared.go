@@ -10,14 +10,11 @@ import (
 // The causes under which guesses are counted like drops. The name of a step stands for the type.
 const (
 	CommandRepeated DropCause = "repeated"
-	RefusalFailed   DropCause = "refusal_failed"
-	RefusalUndone   DropCause = "refusal_undone"
 )
 
 // The codes of the findings that guesses cause.
 const (
-	CodeCommandRepeated   = "saga-command-repeated"
-	CodeRefusalUndeclared = "saga-refusal-undeclared"
+	CodeCommandRepeated = "saga-command-repeated"
 )
 
 // countedGuess is the text of a suspicion. cause says what a saga has done, and has a verb for the steps.
@@ -29,18 +26,6 @@ var countedGuesses = map[DropCause]countedGuess{
 		"has sent an equal command for each of several replies to commands of one name (%s), because it awaits them all and none is Late",
 		"give each command its own name, and then send the next command for each name if every reply needs it, or for only one; " +
 			"to send it once for them all, you can also record in the state that it was sent",
-	},
-	RefusalFailed: {
-		CodeRefusalUndeclared,
-		"has taken a refusal for a failure, ReplyFailed (%s), because the handler's error does not say whether it has had an effect",
-		"return the error with bus.Refuse if the handler has had no effect, and the flow gets ReplyRefused; " +
-			"return it with bus.Permanent if it may have had one, and the flow gets ReplyFailed",
-	},
-	RefusalUndone: {
-		CodeRefusalUndeclared,
-		"has sent the undo of a refused step (%s), because the handler's error does not say whether it has had an effect",
-		"return the error with bus.Refuse if the handler has had no effect, and the step is not undone; " +
-			"return it with bus.Permanent if it may have had one, and the step is undone",
 	},
 }
 

@@ -10,8 +10,8 @@ type Condition string
 
 // The conditions. With the zero value, the undo always runs.
 const (
-	// Probe never runs the undo. The dispatcher cancels the command unless it is stored, and replies with [CodeNotStored]
-	// or [CodeStored]. A process then decides, because only it knows what the command's events mean.
+	// Probe never runs the undo. The dispatcher cancels the command unless it is stored, and replies with [CodeNotStored],
+	// [CodeNoEvents] or [CodeStored]. A process then decides, because only it knows what the command's events mean.
 	Probe Condition = "probe"
 	// IfStored runs the undo if the command is stored.
 	IfStored Condition = "stored"
@@ -23,8 +23,23 @@ const (
 const (
 	// CodeNotStored means that the command has no effect, and never will.
 	CodeNotStored = "nothing_to_undo"
+	// CodeNoEvents means that the command has succeeded without an event. The reply to the command itself has it too.
+	CodeNoEvents = "no_events"
 	// CodeStored means that the command has succeeded. The reply has its result, unless an earlier reply had it.
 	CodeStored = "command_stored"
 	// CodeUndoneBefore means that an equal undo reverses the command.
 	CodeUndoneBefore = "undone_before"
 )
+
+// AnswersProbe reports whether the reply to an undo only says what has become of its command; see [Probe].
+func (r *Reply) AnswersProbe() bool {
+	return r.State == ReplyDone && (r.Code == CodeNotStored || r.Code == CodeNoEvents || r.Code == CodeStored)
+}
+
+// ConditionOf returns the condition of an undo that the instance sends again.
+func (i *Instance) ConditionOf(undo Command) Condition {
+	if s := i.Step(StepOf(i.Steps, undo.Step, Undo, undo.Intent)); s != nil && s.UndoIntent == undo.Intent {
+		return s.UndoIf
+	}
+	return ""
+}

@@ -16,12 +16,12 @@ type effectError struct {
 
 func (r *effectError) Unwrap() error { return r.error }
 
-// withEffect adds effect to err if that is a refusal, or a failure after a write.
+// withEffect adds effect to err if that is a refusal, an invalid command, or a failure after a write.
 func withEffect(reply bus.Reply, err error, effect refusals.Effect) error {
 	if err == nil || effect == refusals.NoEffect {
 		return err
 	}
-	if res, final := classify(reply, err); res.state != bus.OperationRefused && (final || effect != refusals.Evident) {
+	if res, final := classify(reply, err); res.state != bus.OperationRefused && res.code != CodeInvalid && (final || effect != refusals.Evident) {
 		return err
 	}
 	return &effectError{err, effect}
@@ -41,16 +41,21 @@ func (e *entry) noteAttempt(effect refusals.Effect) {
 	}
 }
 
-// withEarlierAttempts adds the effects of a command's earlier attempts to its refusal. A handler may skip the work
-// that those have done.
+// withEarlierAttempts adds the effects of a command's earlier attempts to its refusal, or to its failed validation. A
+// handler may skip the work that those have done.
 func (d *Dispatcher) withEarlierAttempts(e *entry, res result) result {
+	invalid := res.state == bus.OperationFailed && res.code == CodeInvalid
+	earlierFailures := e.retry.failures
+	if invalid {
+		earlierFailures--
+	}
 	switch {
 	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	case res.state != bus.OperationRefused, res.effect == refusals.Evident, d.bus.RouteInfo(e.command.Type).Pure:
+	case res.state != bus.OperationRefused && !invalid, res.effect == refusals.Evident, d.bus.RouteInfo(e.command.Type).Pure:
 	case res.effect == refusals.NoEffect && !res.handlerSkipped: // the handler's word covers all its attempts
 	case e.earlierEffect.NeedsUndo():
 		res.effect = e.earlierEffect
-	case res.handlerSkipped && e.retry.failures > 0: // middleware has refused the retry
+	case res.handlerSkipped && earlierFailures > 0: // middleware has refused the retry
 		res.effect = refusals.Possible
 	}
 	return res

@@ -23,7 +23,7 @@ const (
 	CodeUnknownType = "unknown_type"
 	// CodeInvalid means that the command cannot be decoded or failed its validation. The reason is meant for the
 	// sender.
-	CodeInvalid = "invalid"
+	CodeInvalid = flow.CodeInvalid
 	// CodeUnstorable means that the store rejected the handler's write as invalid.
 	CodeUnstorable = "unstorable"
 	// CodePanic means that the handler panicked. For a saga's command, it did so in the last attempt.
@@ -83,6 +83,8 @@ type result struct {
 	// finalized means that the command was cancelled under its key as far as possible, or that its saga prevents a
 	// rerun.
 	finalized bool
+	// noEvents means that the command has succeeded without an event.
+	noEvents bool
 	// effect is what the handler of a refused command may have done.
 	effect refusals.Effect
 }

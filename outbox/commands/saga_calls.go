@@ -89,15 +89,24 @@ func (s *SagaSender) HandlesCall(commandType string) bool { return s.bus.RouteIn
 // prepareCall returns the command of a call. Its target holds the call's idempotency key. Providers store that key, so
 // its derivation must not change.
 func (s *SagaSender) prepareCall(ctx context.Context, r flow.CallRequest) (bus.Command, error) {
-	epoch := s.firstEpoch.Load()
-	if epoch == nil {
-		current, earlier, err := s.rows.Epochs(ctx)
-		if err != nil {
-			return bus.Command{}, fmt.Errorf("commands: prepare %q: %w: %w", r.Type, eventstore.ErrUnavailable, err)
-		}
-		epoch = &append(earlier, current)[0] // a restore adds an epoch and keeps the first
-		s.firstEpoch.Store(epoch)
+	epoch, err := s.FirstEpoch(ctx)
+	if err != nil {
+		return bus.Command{}, fmt.Errorf("commands: prepare %q: %w", r.Type, err)
 	}
-	key := uuid.NewSHA1(cmp.Or(r.Epoch, *epoch), r.Seed[:])
+	key := uuid.NewSHA1(cmp.Or(r.Epoch, epoch), r.Seed[:])
 	return bus.Command{ID: key, Type: r.Type, Target: flow.CallTarget(key.String(), r.Item), ContentType: r.ContentType, Data: r.Data}, nil
+}
+
+// FirstEpoch returns the epoch with which the store was created. The keys of calls and the IDs of commands derive from it.
+func (s *SagaSender) FirstEpoch(ctx context.Context) (uuid.UUID, error) {
+	if epoch := s.firstEpoch.Load(); epoch != nil {
+		return *epoch, nil
+	}
+	current, earlier, err := s.rows.Epochs(ctx)
+	if err != nil {
+		return uuid.Nil, fmt.Errorf("%w: %w", eventstore.ErrUnavailable, err)
+	}
+	first := append(earlier, current)[0] // a restore adds an epoch and keeps the first
+	s.firstEpoch.Store(&first)
+	return first, nil
 }

@@ -37,20 +37,22 @@ import (
 //   - Before the handler of an undo runs, the original command is cancelled under its idempotency key. A commit in
 //     flight either wins or is rejected, and [WasCarriedOut] reports which. If the cancellation cannot be stored, the
 //     undo fails and the saga sends another.
-//   - The handler of an undo runs even if the original command had no effect in the store, because it may have had
-//     external effects.
+//   - If the original command only appends, the handler of its undo runs once for each effect. After any other command,
+//     it runs even if the store shows no effect, because there may be external ones.
 //
 // A command that is declared [bus.WithoutKey] cannot be cancelled, so its handler may continue in a frozen process
 // after the undo.
 type SagaSender struct {
 	bus        *bus.Bus
 	rows       outbox.Rows
-	firstEpoch atomic.Pointer[uuid.UUID] // read for the first call
+	firstEpoch atomic.Pointer[uuid.UUID] // read at its first use
 }
 
 var (
-	_ flow.CommandChecker = (*SagaSender)(nil)
-	_ flow.CallChecker    = (*SagaSender)(nil)
+	_ flow.CommandChecker  = (*SagaSender)(nil)
+	_ flow.StoreIdentifier = (*SagaSender)(nil)
+	_ flow.EffectChecker   = (*SagaSender)(nil)
+	_ flow.CallChecker     = (*SagaSender)(nil)
 )
 
 // ForSagas returns the sender for a saga manager. b encodes the commands, so register every type that the sagas send
@@ -88,12 +90,21 @@ func (s *SagaSender) Prepare(ctx context.Context, to string, payload any) (_ flo
 	if err := checkStorable(c); err != nil {
 		return flow.Command{}, fmt.Errorf("commands: prepare %q: %w", c.Type, err)
 	}
-	return flow.Command{Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data, Payload: payload}, nil
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
+	callsOut := !s.bus.RouteInfo(c.Type).Pure
+	return flow.Command{Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data, Payload: payload, CallsOut: callsOut}, nil
 }
 
 // Knows returns nil if the bus has a handler for the payload type, and a [*bus.UnknownCommandError] otherwise.
 // saga.NewManager calls it for every command type that its definitions declare.
 func (s *SagaSender) Knows(payload reflect.Type) error { return s.bus.Knows(payload) }
+
+// Undeclared returns the wire names of the types that have a handler of their own and lack [bus.CallsOut], by Go type.
+// saga.NewManager refuses the definitions that can send one.
+func (s *SagaSender) Undeclared() map[reflect.Type]string {
+	//lint:ignore SA1019 Undeclared is deprecated only for applications.
+	return s.bus.Undeclared()
+}
 
 // checkStorable returns the error that the outbox would return for c, without writing anything. The outbox validates a
 // message like an event.
@@ -147,6 +158,9 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 		}
 		m.Metadata.Headers[wire.HeaderSaga] = saga
 		wire.SetRetryHeader(m.Metadata.Headers, c.Retry)
+		if c.UndoIf != "" {
+			m.Metadata.Headers[wire.HeaderUndoIf] = string(c.UndoIf)
+		}
 		if c.Rerun {
 			if err := s.discardResult(ctx, tx, saga, meta[i].Tenant, c); err != nil {
 				return fmt.Errorf("commands: retry %q of saga %q: %w", c.Type, saga, err)

@@ -117,7 +117,7 @@ func (s *sagaRow) finalResult() (result, bool) {
 // runSagaCommand runs a saga's command unless its step is over. For an undo, it first settles the original command.
 func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBudget) (result, error) {
 	if res, final := e.sagaRow.finalResult(); final {
-		return d.withEffectBeforeClosing(e, res), nil
+		return d.settleClosed(ctx, e, res)
 	}
 	if e.copyResult != nil {
 		return *e.copyResult, nil
@@ -133,7 +133,7 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 		if res, final := e.sagaRow.finalResult(); final {
 			return res, nil
 		}
-		status, settleErr, err := d.settleUndone(ctx, e.undoneRow, e.command)
+		status, original, settleErr, err := d.settleUndone(ctx, e.undoneRow, e.command)
 		switch {
 		case err != nil:
 			return result{}, err
@@ -142,11 +142,14 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 				state: bus.OperationFailed, code: CodeExhausted, reason: "cannot cancel the command that this one undoes: " + settleErr.Error(),
 			})
 		}
+		if res, skipped, err := d.skipUndo(ctx, e, status, original); skipped || err != nil {
+			return res, err
+		}
 		undone = status
 	}
 	res, err := d.runAttempts(ctx, e, budget.timeout, undone)
 	if err != nil || !res.expiredEarlier {
-		return d.withEarlierAttempts(e, res), err
+		return d.withNoEvents(e.command, d.withEarlierAttempts(e, res)), err
 	}
 	// An undo or another dispatcher has cancelled the command. The saga's row may explain why, so read it again.
 	for outages := (backoff.Exponential{}); ; {
@@ -161,6 +164,23 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 			return res, context.Cause(ctx)
 		}
 	}
+}
+
+// settleClosed completes res, the result of a saga's command that must not run. If the command only appends and its step
+// is over, its key shows whether an earlier attempt has stored it.
+func (d *Dispatcher) settleClosed(ctx context.Context, e *entry, res result) (result, error) {
+	if res.code != CodeSagaOver || e.sagaRow == nil || e.sagaRow.state.Finished() || !d.onlyAppends(e.command) {
+		return d.withEffectBeforeClosing(e, res), nil
+	}
+	switch s, err := d.settle(ctx, e.command); {
+	case err != nil:
+		return result{}, err
+	case s.ok && s.result.state == bus.OperationDone:
+		return d.withNoEvents(e.command, s.result), nil
+	case s.ok && s.stored:
+		return res, nil
+	}
+	return d.withEffectBeforeClosing(e, res), nil
 }
 
 // undoPoll is how often an undo checks whether the command that it undoes still runs.
@@ -185,13 +205,14 @@ func (d *Dispatcher) awaitUndone(ctx context.Context, e *entry) error {
 }
 
 // settleUndone cancels the command that undo compensates, unless it has already taken effect. Afterwards neither a late
-// delivery nor a frozen process can commit it. settleErr is set if the cancellation failed, and err if ctx ended.
-func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo bus.Command) (status undoStatus, settleErr, err error) {
+// delivery nor a frozen process can commit it. success is the command's result, if no dispatcher has recorded that it
+// succeeded. settleErr is set if the cancellation failed, and err if ctx ended.
+func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo bus.Command) (status undoStatus, success result, settleErr, err error) {
 	switch {
-	case original == nil: // the saga was removed, so no dispatcher will run the command
-		return undoStatus{}, nil, nil
+	case original == nil: // it was never sent, or the saga was removed
+		return undoStatus{}, result{}, nil, nil
 	case original.done || original.state == bus.OperationDone:
-		return undoStatus{done: true, known: true}, nil, nil
+		return undoStatus{done: true, known: true}, result{}, nil, nil
 	}
 	c := original.command
 	c.Metadata = undo.Metadata
@@ -203,18 +224,18 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 	}
 	switch res := s.result; {
 	case err != nil:
-		return undoStatus{}, nil, err
+		return undoStatus{}, result{}, nil, err
 	case s.ok && res.state == bus.OperationDone:
-		return undoStatus{done: true, known: true}, nil, nil
+		return undoStatus{done: true, known: true}, res, nil, nil
 	case s.ok && s.stored && (res.state == bus.OperationExpired || res.state == bus.OperationRefused && res.stored):
-		return undoStatus{known: true}, nil, nil
+		return undoStatus{known: true}, result{}, nil, nil
 	case s.stored: // an outcome is stored, but the handler does not return it
-		return undoStatus{}, nil, nil
+		return undoStatus{}, result{}, nil, nil
 	case s.ok && res.code != CodePanic: // the type has no idempotency key, or this bus rejects the command
 		d.log.Debug("the command being undone cannot be cancelled by idempotency key", "type", c.Type, "id", c.ID, "state", res.state, "code", res.code)
-		return undoStatus{}, nil, nil
+		return undoStatus{}, result{}, nil, nil
 	}
-	return undoStatus{}, s.err, nil
+	return undoStatus{}, result{}, s.err, nil
 }
 
 // sagaRowsSQL reads the commands that are about to run ($1) and, with their data, the commands that they undo ($2). It

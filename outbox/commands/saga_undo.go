@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 const (
@@ -42,3 +46,48 @@ const resultInTransitSQL = `
 SELECT (SELECT o.state = 'done' AND o.content_type <> '' AND o.finished_at > clock_timestamp() - make_interval(secs => $2::float8)
           FROM {schema}.operations o WHERE o.id = $1::uuid) IS TRUE
    AND (SELECT c.state <> 'done' FROM {schema}.saga_commands c WHERE c.command = $1::uuid) IS TRUE`
+
+// onlyAppends reports whether the outcome under the key of c shows all that c has done.
+func (d *Dispatcher) onlyAppends(c bus.Command) bool {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
+	info := d.bus.RouteInfo(c.Type)
+	return info.Pure && !info.WithoutKey
+}
+
+// withNoEvents gives [flow.CodeNoEvents] to the success of a step's command that only appends, if it has stored no event.
+func (d *Dispatcher) withNoEvents(c bus.Command, res result) result {
+	if res.noEvents && c.Undoes == uuid.Nil && d.onlyAppends(c) {
+		res.code = flow.CodeNoEvents
+	}
+	return res
+}
+
+// skipUndo returns the result of an undo whose [flow.Condition] keeps it from its handler. status and success describe
+// the command that it undoes.
+func (d *Dispatcher) skipUndo(ctx context.Context, e *entry, status undoStatus, success result) (_ result, skipped bool, _ error) {
+	condition := flow.Condition(e.event.Metadata.Headers[wire.HeaderUndoIf])
+	res := result{state: bus.OperationDone, finalized: true}
+	switch {
+	case condition == "", e.undoneRow != nil && !(status.known && d.onlyAppends(e.undoneRow.command)):
+	case !status.done:
+		res.code = flow.CodeNotStored
+	case condition == flow.Probe && success.noEvents:
+		res.code = flow.CodeNoEvents
+	case condition == flow.Probe:
+		res.code, res.value, res.contentType = flow.CodeStored, success.value, success.contentType
+	case condition == flow.IfFirst:
+		var repeats bool
+		if err := d.db.QueryRow(ctx, d.expand(repeatsUndoSQL), e.command.ID.String()).Scan(&repeats); err != nil {
+			return result{}, false, fmt.Errorf("commands: find the undos before %s: %w", e.command.ID, err)
+		} else if repeats {
+			res.code = flow.CodeUndoneBefore
+		}
+	}
+	return res, res.code != "", nil
+}
+
+// repeatsUndoSQL reports whether the undo $1 equals an earlier one that has succeeded, or is still open.
+const repeatsUndoSQL = `
+SELECT EXISTS (
+  SELECT FROM {schema}.saga_commands u JOIN {schema}.saga_commands earlier USING (saga, key, run, undoes, type, target, data)
+   WHERE u.command = $1::uuid AND earlier.intent < u.intent AND (earlier.state = 'done' OR earlier.state = 'sent' AND NOT earlier.closed))`

@@ -152,17 +152,12 @@ func (s *Scenario) WhenReply(step string, state saga.ReplyState, reason ...strin
 
 // WhenHandlerReturns is like [Scenario.WhenReply], but takes the error of the command's handler, or nil for a success.
 // The error has the same meaning as in [Scenario.WhenCallReturns]. Use bus.Refuse to give a refusal its code, also for
-// the refusal of an aggregate. If an unmarked error would be a suspicion as a declared refusal, the test's log says so.
+// the refusal of an aggregate. A scenario knows no declared errors, so an unmarked one is a fault.
 func (s *Scenario) WhenHandlerReturns(step string, err error) *Scenario {
 	s.t.Helper()
 	const method = "WhenHandlerReturns"
 	return s.whenResult(method, step, func(c *sentCommand) flow.Reply {
-		s.t.Helper()
-		r := replyOf(c, err)
-		if r.Code == commands.CodeExhausted && !sentinel.Marked[*sentinel.RetryAfter](err) {
-			s.logIfDeclared(method, c)
-		}
-		return r
+		return replyOf(c, err)
 	})
 }
 

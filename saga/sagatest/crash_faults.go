@@ -3,6 +3,7 @@ package sagatest
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"sync/atomic"
 
@@ -29,6 +30,7 @@ type faultySender struct {
 
 var (
 	_ saga.Sender           = (*faultySender)(nil)
+	_ flow.EffectChecker    = (*faultySender)(nil)
 	_ runtime.StagingSender = (*faultySender)(nil)
 	_ runtime.StagingSender = (*commands.SagaSender)(nil)
 )
@@ -37,6 +39,8 @@ func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }
 
 //lint:ignore SA1019 Staging is deprecated only for applications.
 func (fs *faultySender) Staging() *staging.Executor { return fs.inner.Load().Staging() }
+
+func (fs *faultySender) Undeclared() map[reflect.Type]string { return fs.inner.Load().Undeclared() }
 
 func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
 	return fs.inner.Load().Prepare(ctx, to, payload)

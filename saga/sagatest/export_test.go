@@ -48,6 +48,3 @@ func RunCrash(t *testing.T, run testing.TB, def saga.Definition, s Crashes, poin
 	d := disturbance{crashAt: map[string]int{point: 1}}
 	newCrashRun(run, def, s, d).run().checkAgainst(run, want, d)
 }
-
-// RunWithoutFaults makes the runs with which [CrashEverywhere] begins.
-func RunWithoutFaults(t testing.TB, def saga.Definition, s Crashes) { planRuns(t, def, s) }

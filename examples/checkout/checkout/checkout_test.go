@@ -81,7 +81,7 @@ func TestSoldOutLineReleasesTheOthers(t *testing.T) {
 	t.Parallel()
 	atReserve(t).
 		WhenCausedBy("reserve:samovar", stock.Rejected{Order: id, Quantity: 1}).ThenNothing().
-		WhenCausedBy("reserve:cup", reserved).ThenSendsTo("cup", stock.Release{SKU: "cup", Order: id}).
+		WhenCausedBy("reserve:cup", reserved).ThenSendsTo("cup", stock.Release{SKU: "cup", Order: id, Quantity: 2}).
 		WhenReply("reserve:cup", saga.ReplyDone).ThenSends(cancel(checkout.OutOfStock)).
 		ThenCompensated()
 }
@@ -115,7 +115,7 @@ func TestReviewFails(t *testing.T) {
 		After(reviewWithin - time.Second).ThenNothing().
 		After(time.Second).ThenCompensates("reserve").ThenSends(cancel(checkout.NotReviewed)).ThenCompensated().
 		WhenKeyed(order.Approved{}).ThenNothing().ThenCompensated()
-	atReview(t).After(reviewWithin).ThenSends(stock.Release{SKU: "cup", Order: id}, stock.Release{SKU: "samovar", Order: id}).
+	atReview(t).After(reviewWithin).ThenSends(stock.Release{SKU: "cup", Order: id, Quantity: 2}, stock.Release{SKU: "samovar", Order: id, Quantity: 1}).
 		WhenKeyed(order.Approved{}).ThenNothing().
 		WhenReply("reserve", saga.ReplyDone).ThenSends(cancel(checkout.NotReviewed)).ThenCompensated()
 }

@@ -113,7 +113,7 @@ func (p Part) reserve(sku string) (string, stock.Reserve) {
 }
 
 func (p Part) release(sku string) (string, stock.Release) {
-	return sku, stock.Release{SKU: sku, Order: p.Ref.Order}
+	return sku, stock.Release{SKU: sku, Order: p.Ref.Order, Quantity: p.Items[sku]}
 }
 
 func (p Part) offer() (string, seller.Offer)         { return p.Ref.ID(), seller.Offer(p.Ref) }

@@ -65,7 +65,9 @@ func parcelOf(lines ...order.Line) shipping.Dispatch {
 	return shipping.Dispatch{Order: id, Items: order.Basket{Lines: lines}.Quantities(), Country: "DE"}
 }
 
-func release(l order.Line) stock.Release { return stock.Release{SKU: l.SKU, Order: id} }
+func release(l order.Line) stock.Release {
+	return stock.Release{SKU: l.SKU, Order: id, Quantity: l.Quantity}
+}
 
 func TestSoldOutAndSilentSellersAreLeftOut(t *testing.T) {
 	t.Parallel()

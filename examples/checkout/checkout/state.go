@@ -94,7 +94,7 @@ func (o Order) reserve(sku string) (string, stock.Reserve) {
 }
 
 func (o Order) release(sku string) (string, stock.Release) {
-	return sku, stock.Release{SKU: sku, Order: o.ID}
+	return sku, stock.Release{SKU: sku, Order: o.ID, Quantity: o.Basket.Quantities()[sku]}
 }
 
 func (o Order) dispatch() (string, shipping.Dispatch) {

@@ -132,10 +132,5 @@ func (c Withdraw) Decide(p Part) ([]Event, error) {
 // Decide records the label. It records a second one too, so that the audit would find it.
 func (c BuyLabel) Decide(Part) ([]Event, error) { return []Event{LabelBought(c)}, nil }
 
-// Decide voids the label. Without one it succeeds without an event.
-func (c VoidLabel) Decide(p Part) ([]Event, error) {
-	if p.Labels == 0 {
-		return nil, nil
-	}
-	return []Event{LabelVoided(c)}, nil
-}
+// Decide voids the label. A saga sends the command once for each label, so it needs no check.
+func (c VoidLabel) Decide(Part) ([]Event, error) { return []Event{LabelVoided(c)}, nil }

@@ -1,6 +1,7 @@
 package stock
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -109,8 +110,11 @@ type Reserve struct {
 	Quantity   int64
 }
 
-// Release cancels an order's reservation, if it has one.
-type Release struct{ SKU, Order string }
+// Release makes the quantity that an order has reserved available again.
+type Release struct {
+	SKU, Order string
+	Quantity   int64 `oldcode:"ignore"` // zero in a command that was stored without it
+}
 
 // TakeOut removes an order's reserved quantity from the warehouse.
 type TakeOut struct{ SKU, Order string }
@@ -143,13 +147,9 @@ func (c Reserve) Decide(i Item) ([]Event, error) {
 	return []Event{Reserved{Order: c.Order, Quantity: c.Quantity}}, nil
 }
 
-// Decide returns a Released event. Without a reservation it succeeds without an event.
+// Decide returns a Released event. It is a plain credit: a saga undoes each reservation once, and only if it was made.
 func (c Release) Decide(i Item) ([]Event, error) {
-	quantity, reserved := i.Reserved[c.Order]
-	if !reserved {
-		return nil, nil
-	}
-	return []Event{Released{Order: c.Order, Quantity: quantity}}, nil
+	return []Event{Released{Order: c.Order, Quantity: cmp.Or(c.Quantity, i.Reserved[c.Order])}}, nil
 }
 
 // Decide returns a Shipped event. Without a reservation it fails with [ErrNotReserved].

@@ -79,7 +79,7 @@ func testDefinitions(f *fixture) {
 	shard := func(concurrency int) *bus.Bus {
 		b := bus.New(bus.Config{})
 		limit := bus.WithLimit(&bus.Limit{Concurrency: concurrency})
-		bus.Handle(b, bus.TypeOf[pay]("pay", limit), func(context.Context, pay) (bus.Reply, error) { return bus.Reply{}, nil })
+		bus.Handle(b, bus.TypeOf[pay]("pay", limit, bus.CallsOut()), func(context.Context, pay) (bus.Reply, error) { return bus.Reply{}, nil })
 		return b
 	}
 	withLimits := func(first, second int) option {

@@ -44,7 +44,7 @@ func (c Reserve) Decide(holder string) ([]HolderChanged, error) {
 
 func (c Release) Decide(holder string) ([]HolderChanged, error) {
 	if holder != c.Trip {
-		return nil, nil // a compensation must succeed when there is nothing to undo
+		return nil, nil
 	}
 	return []HolderChanged{{}}, nil
 }

@@ -1,15 +1,12 @@
 package docs
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"maps"
+	"log/slog"
 	"testing"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -18,62 +15,41 @@ import (
 
 // region refund
 
-type Purse struct {
-	Cents int64
-	Fares map[string]int64 // what each trip has taken
-}
+type (
+	FareBooked struct{ Cents int64 } // negative for a refund
+	TakeFare   struct{ Cents int64 }
+	RefundFare struct{ Cents int64 }
+)
 
-type FareBooked struct {
-	Trip  string
-	Cents int64 // negative for a refund
-}
-
-func (p Purse) Evolve(e FareBooked) Purse {
-	fares := map[string]int64{}
-	maps.Copy(fares, p.Fares)
-	fares[e.Trip] += e.Cents
-	return Purse{p.Cents - e.Cents, fares}
-}
-
-type RefundFare struct{ Trip string }
-
-func (c RefundFare) Decide(p Purse) ([]FareBooked, error) {
-	taken := p.Fares[c.Trip]
-	if taken == 0 {
-		return nil, nil // the fare was never taken, or is already refunded
-	}
-	return []FareBooked{{c.Trip, -taken}}, nil
-}
+func (c TakeFare) Decide(int64) ([]FareBooked, error)   { return []FareBooked{{c.Cents}}, nil }
+func (c RefundFare) Decide(int64) ([]FareBooked, error) { return []FareBooked{{-c.Cents}}, nil }
 
 // endregion
 
-type TakeFare struct{ Trip string }
-
-// The handler's error is only declared, so the saga undoes a step that has taken nothing.
+// The second trip's decision panics, so its step is undone although it has taken nothing.
 func TestUndoRefundsOnlyWhatItsStepTook(t *testing.T) {
 	t.Parallel()
-	errBlocked := errors.New("the purse is blocked")
-	var purses *aggregate.Repository[Purse, FareBooked]
-	app := daybooktest.Start(t, daybook.Config{Accept: []string{"saga-refusal-undeclared"}}, func(app *daybook.App) {
+	var purses *aggregate.Repository[int64, FareBooked]
+	app := daybooktest.Start(t, daybook.Config{Logger: slog.New(slog.DiscardHandler)}, func(app *daybook.App) {
 		daybook.Command(app, "trip.plan", daybook.Aggregate(app, TripType), PlanTrip.Decide)
 		daybook.Command(app, "resource.reserve", daybook.Aggregate(app, ResourceType), Reserve.Decide)
-		purses = daybook.Aggregate(app, aggregate.Define("purse", Purse.Evolve,
-			eventstore.NewCatalog(eventstore.TypeOf[FareBooked]("purse.fare-booked")), aggregate.Refuses("blocked", errBlocked)))
+		purses = daybook.Aggregate(app, aggregate.Define("purse", func(cents int64, e FareBooked) int64 { return cents - e.Cents },
+			eventstore.NewCatalog(eventstore.TypeOf[FareBooked]("purse.fare-booked"))))
 		daybook.Command(app, "purse.refund", purses, RefundFare.Decide)
-		daybook.Handle(app, "purse.take", func(ctx context.Context, id string, c TakeFare) (bus.Reply, error) {
-			if c.Trip == "2" {
-				return bus.Reply{}, errBlocked
+		daybook.Command(app, "purse.take", purses, func(c TakeFare, cents int64) ([]FareBooked, error) {
+			if c.Cents == 200 {
+				panic("the purse is broken")
 			}
-			_, err := purses.Handle(ctx, id, func(Purse) ([]FareBooked, error) { return []FareBooked{{c.Trip, 100}}, nil })
-			return bus.Reply{}, err
+			return c.Decide(cents)
 		})
+		fares := map[string]int64{"1": 100, "2": 200, "3": 300}
 		app.Sagas(saga.Define(saga.Process[Trip]{
 			Name: "fare", Version: 1, Events: TripType.Catalog(),
 			Start: saga.StartOn(func(e saga.Event[TripPlanned]) Trip { return Trip{ID: e.Stream.ID, Room: e.Payload.Room} }),
 			Steps: []saga.Step[Trip]{
 				{
-					Name: "fare", Do: saga.Send(func(t Trip) (string, TakeFare) { return t.ID, TakeFare{t.ID} }),
-					Undo: saga.Send(func(t Trip) (string, RefundFare) { return t.ID, RefundFare{t.ID} }),
+					Name: "fare", Do: saga.Send(func(t Trip) (string, TakeFare) { return t.ID, TakeFare{fares[t.ID]} }),
+					Undo: saga.Send(func(t Trip) (string, RefundFare) { return t.ID, RefundFare{fares[t.ID]} }), Retry: saga.Retry{Attempts: 1},
 				},
 				{Name: "room", Do: saga.Send(Trip.reserveRoom), Pivot: true},
 			},
@@ -81,9 +57,14 @@ func TestUndoRefundsOnlyWhatItsStepTook(t *testing.T) {
 	})
 	for n, want := range []int64{-100, 0, 0} { // the last trip finds the room taken
 		id := fmt.Sprint(n + 1)
-		livetest.Check(t, planTrip(t.Context(), app.App, id, "", "101"))
-		if purse, err := purses.Load(t.Context(), id); err != nil || purse.State.Cents != want {
-			t.Errorf("purse %s has %d, %v; want %d", id, purse.State.Cents, err, want)
+		_, err := app.Send(t.Context(), id, PlanTrip{Room: "101"})
+		livetest.Check(t, err)
+		livetest.Eventually(t, "the saga ends", func() bool {
+			p, _ := daybook.ReadSaga[Trip](t.Context(), app.App, "fare", id)
+			return !p.EndedAt.IsZero()
+		})
+		if purse, err := purses.Load(t.Context(), id); err != nil || purse.State != want {
+			t.Errorf("purse %s has %d, %v; want %d", id, purse.State, err, want)
 		}
 	}
 }

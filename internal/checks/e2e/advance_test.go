@@ -113,7 +113,7 @@ func TestAdvanceFiresTimersAndJobsInOrder(t *testing.T) {
 		daybook.Handle(app, "bill", func(_ context.Context, _ string, b bill) (bus.Reply, error) {
 			l.note(fmt.Sprint("bill of ", b.At.Sub(l.start)))
 			return bus.Reply{}, nil
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 		app.Sagas(
 			renewalFlow(func(s renewals, fx *saga.Effects) { fx.Send("bill", s.Order, bill{fx.Now()}) }),
 			saga.After("ship-later", 45*oneDay, apptest.Events,
@@ -171,7 +171,7 @@ func TestAdvanceRunsRetriesAndDeadlinesInOrder(t *testing.T) {
 				daybook.Handle(app, "notify", func(context.Context, string, notify) (bus.Reply, error) {
 					l.note("notify")
 					return bus.Reply{}, bus.RetryAfter(7*time.Minute, down)
-				}, bus.WithoutKey())
+				}, bus.WithoutKey(), bus.CallsOut())
 				app.Sagas(saga.Define(saga.Process[renewals]{
 					Name: "charge", Version: 1, Events: apptest.Events,
 					Start: saga.StartOn(func(e saga.Event[apptest.Placed]) renewals { return renewals{e.Stream.ID} }),

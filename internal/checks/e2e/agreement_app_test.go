@@ -80,7 +80,7 @@ func startErrandApp(t *testing.T) *errandApp {
 	cfg.Commands.Attempts = 1
 	cfg.Commands.Timeout = time.Hour
 	a.App = daybooktest.Start(t, cfg, func(app *daybook.App) {
-		daybook.Handle(app, "work.do", a.gate.handle, bus.WithoutKey())
+		daybook.Handle(app, "work.do", a.gate.handle, bus.WithoutKey(), bus.CallsOut())
 		app.Sagas(a.definitions...)
 	})
 	return a

@@ -68,7 +68,7 @@ func TestWaitIdleTreatsAStepRetryAsATimer(t *testing.T) {
 				return bus.Reply{}, nil
 			}
 			return bus.Reply{}, bus.RetryAfter(delay, errors.New("closed")) // no jitter
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 	})
 	_, err := app.Send(t.Context(), "43", Registered{Customer: "customer-43"}) // its command waits behind the first
 	livetest.Check(t, err)

@@ -310,7 +310,7 @@ func TestSendChangedToCallIsReported(t *testing.T) {
 	register := func(app *daybook.App) {
 		daybook.Handle(app, "admit", func(context.Context, string, admit) (bus.Reply, error) {
 			return bus.Reply{}, bus.Permanent(errors.New("closed"))
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 	}
 	send := saga.Send(func(signup) (string, admit) { return "", admit{} })
 	keyset := filepath.Join(t.TempDir(), "keyset.json")

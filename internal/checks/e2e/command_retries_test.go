@@ -33,7 +33,7 @@ func registerProvider(app *daybook.App, call func(ctx context.Context) error) {
 	apptest.RegisterOrders(app)
 	daybook.Handle(app, "provider.notify", func(ctx context.Context, _ string, _ notifyProvider) (bus.Reply, error) {
 		return bus.Reply{}, call(ctx)
-	}, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
 	app.Sagas(
 		saga.NewReactor("mail", apptest.Events, saga.When(func(saga.Event[apptest.Placed]) (string, notifyProvider) { return "reactor", notifyProvider{} })),
 		saga.Define(saga.Process[notifyProvider]{

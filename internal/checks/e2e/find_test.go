@@ -112,7 +112,7 @@ func TestSagaCommandIsListedButNotChanged(t *testing.T) {
 		daybook.Command(app, "order.ship", orders, apptest.Ship.Decide)
 		daybook.Handle(app, "order.pay", func(context.Context, string, apptest.Pay) (bus.Reply, error) {
 			return bus.Reply{}, bus.RetryAfter(time.Minute, errors.New("the bank is closed"))
-		})
+		}, bus.CallsOut())
 		app.Sagas(apptest.Checkout)
 	}))
 	apptest.PlaceOrder(t, app, "7")

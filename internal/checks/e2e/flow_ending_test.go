@@ -92,8 +92,8 @@ func (p *billingProvider) register(app *daybook.App) {
 		_, err := bills.Handle(ctx, id, func(int) ([]billed, error) { return []billed{{}}, nil })
 		return bus.Reply{}, err
 	}
-	daybook.Handle(app, "member.bill", func(ctx context.Context, id string, _ billMember) (bus.Reply, error) { return call(ctx, id) })
-	daybook.Handle(app, "member.repay", func(ctx context.Context, id string, _ repayMember) (bus.Reply, error) { return call(ctx, id) })
+	daybook.Handle(app, "member.bill", func(ctx context.Context, id string, _ billMember) (bus.Reply, error) { return call(ctx, id) }, bus.CallsOut())
+	daybook.Handle(app, "member.repay", func(ctx context.Context, id string, _ repayMember) (bus.Reply, error) { return call(ctx, id) }, bus.CallsOut())
 }
 
 func (p *billingProvider) keys() int {

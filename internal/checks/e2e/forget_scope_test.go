@@ -56,7 +56,7 @@ func TestForgetKeepsTheErrorTextsOfOtherSubjects(t *testing.T) {
 	daybook.Handle(app.App, "card.inspect", func(ctx context.Context, _ string, i inspectCard) (bus.Reply, error) {
 		_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error { return app.cards.In(w, i.Card).Decide(renewCard{}.decide) })
 		return bus.Reply{}, err
-	})
+	}, bus.CallsOut())
 	fx.start(app)
 	const escaped = `zoë\"` // needs escaping when it is part of a saga's key
 	fx.enrol(app, "ann", "anna")

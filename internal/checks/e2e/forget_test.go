@@ -42,7 +42,7 @@ func registerWelcome(app cardApp) {
 			return nil
 		})
 		return bus.Reply{Result: c.Email}, err
-	})
+	}, bus.CallsOut())
 	app.Sagas(saga.Define(saga.Process[Enrolled]{
 		Name: "welcome", Version: 1, Events: cardEvents,
 		Start: saga.StartOn(func(e saga.Event[Enrolled]) Enrolled { return e.Payload }),

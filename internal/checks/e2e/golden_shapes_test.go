@@ -70,7 +70,7 @@ func goldenUses[T any](steps ...eventstore.TypeOption) map[string]goldenCheck {
 			}})
 		}),
 		"command": goldenApp(func(app *daybook.App) {
-			daybook.Handle(app, "pay", func(context.Context, string, T) (bus.Reply, error) { return bus.Reply{}, nil }, bus.Upcasters(steps...))
+			daybook.Handle(app, "pay", func(context.Context, string, T) (bus.Reply, error) { return bus.Reply{}, nil }, bus.Upcasters(steps...), bus.CallsOut())
 		}),
 		"saga": goldenApp(apptest.WithSagas(saga.Define(saga.Process[T]{
 			Name: "refund", Version: 1, Events: apptest.Events, StateUpcasters: steps,

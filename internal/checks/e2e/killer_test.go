@@ -253,7 +253,7 @@ var killerCases = map[string]killerCase{
 		})))
 	}},
 	"command": {die: killProcess, isolated: killedCommand, register: func(app *daybook.App, k killer) {
-		daybook.Handle(app, "order.print", func(_ context.Context, id string, _ killerState) (bus.Reply, error) { return bus.Reply{}, k.handle(id) }, bus.WithoutKey())
+		daybook.Handle(app, "order.print", func(_ context.Context, id string, _ killerState) (bus.Reply, error) { return bus.Reply{}, k.handle(id) }, bus.WithoutKey(), bus.CallsOut())
 	}, before: (*killerRun).enqueueAll},
 	"command behind a backlog": {die: killProcess, isolated: killedCommand, register: func(app *daybook.App, k killer) {
 		daybook.Handle(app, "order.print", func(_ context.Context, _ string, c killerState) (bus.Reply, error) {
@@ -261,7 +261,7 @@ var killerCases = map[string]killerCase{
 				return bus.Reply{}, nil
 			}
 			return bus.Reply{}, k.handle(c.Order)
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 	}, before: func(r *killerRun) {
 		for _, order := range killerOrders {
 			enqueueFillers(r.t, r.app, r.pool, 600)
@@ -316,7 +316,7 @@ func killerReceiver(app *daybook.App, k killer) {
 		}
 		return order
 	})
-	daybook.Handle(app, "order.print", func(_ context.Context, id string, _ killerState) (bus.Reply, error) { return bus.Reply{}, k.handle(id) }, bus.WithoutKey(), receiver)
+	daybook.Handle(app, "order.print", func(_ context.Context, id string, _ killerState) (bus.Reply, error) { return bus.Reply{}, k.handle(id) }, bus.WithoutKey(), receiver, bus.CallsOut())
 }
 
 var killerOrders = []string{"first", "bad", "last"}

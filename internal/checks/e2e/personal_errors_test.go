@@ -49,7 +49,7 @@ func TestUnrelatedPrivacyTagsAreRefusedOnlyByApp(t *testing.T) {
 	livetest.Check(t, notes.Validate())
 
 	app := newPrivacyFixture(t).newApp()
-	daybook.Handle(app.App, "note", func(context.Context, string, command) (r bus.Reply, _ error) { return r, nil })
+	daybook.Handle(app.App, "note", func(context.Context, string, command) (r bus.Reply, _ error) { return r, nil }, bus.CallsOut())
 	app.Sagas(notes)
 	apptest.WantError(t, app.Migrate(t.Context()), `event "noted": field Email has the invalid tag`, `command "note": field Email`, `saga "notes": field Email`)
 }

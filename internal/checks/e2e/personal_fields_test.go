@@ -81,7 +81,7 @@ func (c *greeter) registerCommands(app *daybook.App) {
 		c.greeted.Store(id, g.Email)
 		_, err := members.Handle(ctx, id, func(clubMember) ([]any, error) { return nil, nil })
 		return bus.Reply{Result: g}, err
-	})
+	}, bus.CallsOut())
 }
 
 func (c *greeter) wantGreeted(t *testing.T, email string, ids ...string) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -138,15 +139,15 @@ func startCashier(t *testing.T, definitions ...saga.Definition) *cashier {
 		apptest.RegisterOrders(app)
 		c.wallets = daybook.Aggregate(app, aggregate.Define("wallet", apptest.Order.Evolve, apptest.Events, aggregate.Refuses("cover", errNoCover)))
 		daybook.Command(app, "refused", c.wallets, func(refusedCharge, apptest.Order) ([]apptest.Event, error) { return nil, errNoCover })
-		daybook.Handle(app, "keyed", func(ctx context.Context, id string, _ keyedCharge) (bus.Reply, error) { return c.charge(ctx, id) })
+		daybook.Handle(app, "keyed", func(ctx context.Context, id string, _ keyedCharge) (bus.Reply, error) { return c.charge(ctx, id) }, bus.CallsOut())
 		daybook.Handle(app, "keyless", func(ctx context.Context, id string, _ keylessCharge) (bus.Reply, error) {
 			return c.charge(ctx, id)
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 		daybook.Handle(app, "back", func(ctx context.Context, id string, _ chargeBack) (bus.Reply, error) {
 			command, _ := bus.CommandFrom(ctx)
 			c.undone.Store(command.Scope+"/"+id, true)
 			return bus.Reply{}, nil
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 		app.Sagas(definitions...)
 	})
 	c.pool = started.Pool
@@ -172,17 +173,17 @@ func chargingStep[C any]() saga.Step[charging] {
 	return saga.Step[charging]{Name: "charge", Do: sendToOrder[C](), Undo: sendToOrder[chargeBack](), OnRefusal: charging.refused}
 }
 
-func TestRefusedStepIsUndoneIfItMayHaveHadAnEffect(t *testing.T) {
+func TestRefusedStepIsUndoneIfItHadAnEffect(t *testing.T) {
 	t.Parallel()
 	c := startCashier(t, chargingProcess("keyed", chargingStep[keyedCharge]()), chargingProcess("keyless", chargingStep[keylessCharge]()),
 		chargingProcess("decision", chargingStep[refusedCharge]()))
 	both := []string{"keyed", "keyless"}
 	undoneBy := map[string][]string{
-		"declared": both, "repeated": both, "permanent": both, "debited": both, "debited-then-marked-by-decision": both,
-		"sent": both, "enqueued": both, "appended": both, "debited-earlier": both,
-		"decided": {"keyless"}, "forwarded": nil, "marked": nil, "debited-then-marked": nil,
+		"permanent": both, "debited": both, "debited-then-marked-by-decision": both, "sent": both, "enqueued": both, "appended": both,
+		"debited-earlier": both, "marked": nil, "debited-then-marked": nil,
 	}
-	for order := range undoneBy {
+	held := []string{"declared", "repeated", "decided", "forwarded"}
+	for _, order := range slices.AppendSeq(held, maps.Keys(undoneBy)) {
 		apptest.PlaceOrder(t, c.app, order)
 	}
 	for order, sagas := range undoneBy {
@@ -197,13 +198,17 @@ func TestRefusedStepIsUndoneIfItMayHaveHadAnEffect(t *testing.T) {
 			}
 		}
 	}
-	why, err := admin.Explain(t.Context(), c.pool, "keyed", "declared")
+	for _, order := range held {
+		for _, name := range both {
+			if p, undone := c.result(t, name, order); !p.Stuck || undone {
+				t.Errorf("%s %s is %s, and undone: %t; want it stuck without an undo", name, order, p.Status, undone)
+			}
+		}
+	}
+	why, err := admin.Explain(t.Context(), c.pool, "keyed", "debited")
 	if text := fmt.Sprint(why); err != nil || !strings.Contains(text, "charge was refused and undone") {
 		t.Errorf("got the explanation %s and %v, want the refusal and the undo", text, err)
 	}
-	livetest.Eventually(t, "each saga with a handler has warned once", func() bool {
-		return strings.Count(c.log.String(), "the refusal of its only write") == len(both)
-	})
 }
 
 func chargingFlow(name string, onFailure func(charging, *saga.Effects)) saga.Definition {
@@ -246,13 +251,13 @@ func TestRefusalAfterAnEffectInEveryKindOfStep(t *testing.T) {
 		apptest.PlaceOrder(t, c.app, order)
 	}
 	for name, want := range map[string][len(orders)]string{
-		"optional": {"completed", "completed, undone", "completed, undone"},
-		"pivot":    {"compensated", "compensated", "stuck"},
-		"items":    {"compensated", "compensated, undone", "compensated, undone"},
-		"late":     {"stuck", "stuck, undone", "stuck, undone"},
-		"undoes":   {"compensated", "compensated, undone", "compensated, undone"},
-		"refunds":  {"compensated", "compensated, undone", "compensated, undone"},
-		"halts":    {"compensated", "compensated", "stuck"},
+		"optional": {"completed", "stuck", "completed, undone"},
+		"pivot":    {"compensated", "stuck", "stuck"},
+		"items":    {"compensated", "stuck", "compensated, undone"},
+		"late":     {"stuck", "stuck", "stuck, undone"},
+		"undoes":   {"compensated", "stuck", "compensated, undone"},
+		"refunds":  {"compensated", "stuck", "compensated, undone"},
+		"halts":    {"compensated", "stuck", "stuck"},
 	} {
 		for n, order := range orders {
 			p, undone := c.result(t, name, order)
@@ -263,12 +268,10 @@ func TestRefusalAfterAnEffectInEveryKindOfStep(t *testing.T) {
 			if undone {
 				got += ", undone"
 			}
-			if got != want[n] || !strings.HasPrefix(p.State.Heard, "cover") {
-				t.Errorf("%s %s is %s, and has heard %q; want %s, and the code", name, order, got, p.State.Heard, want[n])
+			held := order == "declared" || name == "pivot" && order == "debited"
+			if got != want[n] || strings.HasPrefix(p.State.Heard, "cover") == held {
+				t.Errorf("%s %s is %s, and has heard %q; want %s, and the code unless it is held", name, order, got, p.State.Heard, want[n])
 			}
 		}
 	}
-	livetest.Eventually(t, "the two sagas without an undo have warned", func() bool {
-		return strings.Count(c.log.String(), "the saga has no undo for it") == 2
-	})
 }

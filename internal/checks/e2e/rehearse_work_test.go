@@ -117,9 +117,9 @@ func (r permitRelease) sagas() []saga.Definition {
 func (r permitRelease) app(t *testing.T, pool *pgxpool.Pool) *daybook.App {
 	app := daybook.New(pool, r.cfg)
 	t.Cleanup(app.Close)
-	daybook.Handle(app, "permit.remind", func(context.Context, string, permitRemind) (bus.Reply, error) { return bus.Reply{}, nil }, r.remind...)
+	daybook.Handle(app, "permit.remind", func(context.Context, string, permitRemind) (bus.Reply, error) { return bus.Reply{}, nil }, append(r.remind, bus.CallsOut())...)
 	if !slices.Contains(r.without, "archive") {
-		daybook.Handle(app, "permit.archive", func(context.Context, string, permitArchive) (bus.Reply, error) { return bus.Reply{}, nil })
+		daybook.Handle(app, "permit.archive", func(context.Context, string, permitArchive) (bus.Reply, error) { return bus.Reply{}, nil }, bus.CallsOut())
 	}
 	if !slices.Contains(r.without, "job") {
 		app.Schedule(schedule.Job{Name: "census", Cron: "0 0 29 2 *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})

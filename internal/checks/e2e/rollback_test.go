@@ -161,7 +161,7 @@ func TestCommandsOfAWithdrawnVersionWait(t *testing.T) {
 			})
 			v2 := func(app *daybook.App) {
 				app.Sagas(signupV2(steps...))
-				daybook.Handle(app, "admit", func(context.Context, string, admit) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
+				daybook.Handle(app, "admit", func(context.Context, string, admit) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey(), bus.CallsOut())
 			}
 			app, stop := d.start(v2)
 			d.register(app)

@@ -65,7 +65,7 @@ func TestOutboxStatementsOfASagaAmong20Definitions(t *testing.T) {
 	cfg.ConnConfig.Tracer = c
 	app := apptest.Start(t, apptest.New(t, livetest.Connect(t, cfg), func(app *daybook.App) {
 		daybook.Command(app, "order.place", daybook.Aggregate(app, apptest.OrderType), apptest.Place.Decide)
-		daybook.Handle(app, "work", func(context.Context, string, work) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
+		daybook.Handle(app, "work", func(context.Context, string, work) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey(), bus.CallsOut())
 		for i := range definitions {
 			p := saga.Process[Trip]{
 				Name: fmt.Sprint("p", i), Version: 1, Events: apptest.Events,

@@ -122,7 +122,7 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	var log livetest.LogBuffer
 	app := daybooktest.Start(t, daybook.Config{Logger: log.Logger(), Accept: []string{"saga-answer-unmatched:each"}}, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
-		daybook.Handle(app, "remind", func(context.Context, string, remindPayer) (bus.Reply, error) { return bus.Reply{}, nil })
+		daybook.Handle(app, "remind", func(context.Context, string, remindPayer) (bus.Reply, error) { return bus.Reply{}, nil }, bus.CallsOut())
 		app.Sagas(
 			remind("remind", "ann"), remind("no-target", ""),
 			flow("flow", saga.React(idle)),

@@ -232,7 +232,7 @@ type trackedCharge struct{}
 func declineCharges(app *daybook.App) {
 	daybook.Handle(app, "charge", func(context.Context, string, trackedCharge) (bus.Reply, error) {
 		return bus.Reply{}, bus.Refuse("declined", errors.New("internal detail"))
-	}, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
 }
 
 func TestReadSagaSeparatesTenantsAndShards(t *testing.T) {

@@ -42,7 +42,7 @@ func callOf(f func(context.Context) error) saga.Command[signup] {
 
 // handleWith registers f as the handler of C.
 func handleWith[C any](app *daybook.App, name string, f func(context.Context) error, opts ...bus.TypeOption) {
-	daybook.Handle(app, name, func(ctx context.Context, _ string, _ C) (bus.Reply, error) { return bus.Reply{}, f(ctx) }, opts...)
+	daybook.Handle(app, name, func(ctx context.Context, _ string, _ C) (bus.Reply, error) { return bus.Reply{}, f(ctx) }, append(opts, bus.CallsOut())...)
 }
 
 // newImpatientApp is like [apptest.New], but its dispatcher gives up on a command after two attempts.

@@ -3,6 +3,7 @@ package laws
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -19,11 +20,8 @@ import (
 // The commands. Their target names the piece of work.
 type (
 	sagaDecide struct{ Fate sagaFate }
-	sagaWrite  struct {
-		Fate sagaFate
-		// Repeats is set for a pivot without Undo. If that skipped its effect after a kill, it would be an exception to the law.
-		Repeats bool
-	}
+	sagaWrite  struct{ Fate sagaFate }
+	sagaCredit struct{} // takes one effect back, whether or not there is one
 	sagaRevert struct{}
 	sagaCharge struct{ Fate sagaFate }
 	sagaRefund struct{ Fate sagaFate }
@@ -81,18 +79,26 @@ func sagaNewApp(pool *pgxpool.Pool, p sagaProgram, lease time.Duration, afterEff
 	}
 	a.App = daybook.New(pool, cfg)
 	a.books = daybook.Aggregate(a.App, aggregate.Define("book", sagaBook.evolve, sagaEvents, aggregate.Refuses("cover", errSagaDeclared)))
-	daybook.Command(a.App, "decide", a.books, sagaDecide.decide)
+	if p.Planted == sagaUndoesBlindly {
+		daybook.Handle(a.App, "decide", func(ctx context.Context, work string, c sagaDecide) (bus.Reply, error) {
+			_, err := a.books.Handle(ctx, work, c.decide)
+			return bus.Reply{}, bus.Permanent(err)
+		}, bus.CallsOut())
+	} else {
+		daybook.Command(a.App, "decide", a.books, sagaDecide.decide)
+	}
+	daybook.Command(a.App, "credit", a.books, func(sagaCredit, sagaBook) ([]any, error) { return []any{sagaBooked{-1}}, nil })
 	daybook.Command(a.App, "report", a.books, sagaReport.decide)
 	daybook.Command(a.App, "revert", a.books, func(_ sagaRevert, b sagaBook) ([]any, error) { return []any{sagaBooked{-b.Count}}, nil })
-	daybook.Handle(a.App, "write", a.write)
+	daybook.Handle(a.App, "write", a.write, bus.CallsOut())
 	daybook.Handle(a.App, "charge", func(ctx context.Context, work string, c sagaCharge) (bus.Reply, error) {
 		command, _ := bus.CommandFrom(ctx)
 		return bus.Reply{}, a.charge(ctx, command.ID.String(), work, c.Fate)
-	}, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
 	daybook.Handle(a.App, "refund", func(ctx context.Context, work string, c sagaRefund) (bus.Reply, error) {
 		command, _ := bus.CommandFrom(ctx)
 		return bus.Reply{}, a.refund(ctx, command.Undoes.String(), work, c.Fate)
-	}, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
 	for _, process := range p.Processes {
 		a.Sagas(a.defineProcess(process))
 	}
@@ -100,12 +106,23 @@ func sagaNewApp(pool *pgxpool.Pool, p sagaProgram, lease time.Duration, afterEff
 	return a
 }
 
+func (c sagaDecide) Validate() error {
+	if c.Fate == sagaIsInvalid {
+		return errors.New("the command is invalid")
+	}
+	return nil
+}
+
+func (c sagaCharge) Validate() error { return sagaDecide(c).Validate() }
+
 func (c sagaDecide) decide(sagaBook) ([]any, error) {
 	switch c.Fate {
 	case sagaRefuses, sagaRefusesLate:
 		return nil, errSagaDeclared
 	case sagaIsSilent:
 		return nil, nil
+	case sagaIsDown:
+		panic(errSagaOutage)
 	}
 	return []any{sagaBooked{1}}, nil
 }
@@ -120,7 +137,7 @@ func (a *sagaApp) write(ctx context.Context, work string, c sagaWrite) (bus.Repl
 		return bus.Reply{}, err
 	}
 	first := book.State.Count == 0
-	if first || c.Repeats {
+	if first {
 		command, _ := bus.CommandFrom(ctx)
 		key := aggregate.WithIdempotencyKey(command.Key+"/effect", aggregate.ForRequest(nil))
 		if _, err := a.books.Handle(ctx, work, sagaDecide{}.decide, key); err != nil {
@@ -132,6 +149,9 @@ func (a *sagaApp) write(ctx context.Context, work string, c sagaWrite) (bus.Repl
 		return bus.Reply{}, err
 	}
 	_, err = a.books.Handle(ctx, work+".receipt", sagaDecide{c.Fate}.decide)
+	if errors.Is(err, errSagaDeclared) {
+		err = bus.Permanent(err)
+	}
 	return bus.Reply{}, err
 }
 
@@ -155,7 +175,9 @@ func (a *sagaApp) charge(ctx context.Context, key, work string, fate sagaFate) e
 		return err
 	}
 	a.afterEffect()
-	if fate == sagaRefusesLate {
+	if fate == sagaIsVague && a.program.Planted == sagaPresumesNoEffect {
+		return bus.Refuse("cover", errSagaDeclared)
+	} else if fate == sagaIsVague {
 		return errSagaDeclared
 	}
 	return fate.fault(tag.RowsAffected() == 1)
@@ -182,7 +204,7 @@ func sagaKeyIf(own bool, key string) string {
 type sagaPayout struct {
 	Script  sagaScript
 	Sent    map[string][]sagaSend // by name, in order
-	Paid    []sagaSend            // in this wave
+	Paid    []saga.Reply          // in this wave
 	Unheard int
 	Failed  bool
 }
@@ -212,14 +234,15 @@ func sagaDefineFlow(deaf bool) saga.Definition {
 }
 
 func (p sagaPayout) send(s sagaSend, fx *saga.Effects) sagaPayout {
-	fx.Send(s.Name, p.Script.ID+s.To, sagaCharge{s.Fate})
 	p.Sent[s.Name] = append(p.Sent[s.Name], s)
+	fx.Send(saga.Item(s.Name, fmt.Sprint(len(p.Sent[s.Name]))), p.Script.ID+s.To, sagaCharge{s.Fate})
 	p.Unheard++
 	return p
 }
 
-func (p sagaPayout) undo(s sagaSend, fx *saga.Effects) sagaPayout {
-	fx.Undo(s.Name, p.Script.ID+s.To, sagaRefund{s.Fate})
+func (p sagaPayout) undo(r saga.Reply, fx *saga.Effects) sagaPayout {
+	s := p.Sent[r.Name][r.Attempt-1]
+	fx.Undo(saga.Item(r.Name, r.Item), p.Script.ID+s.To, sagaRefund{s.Fate})
 	p.Unheard++
 	return p
 }
@@ -234,10 +257,10 @@ func (p sagaPayout) hear(r saga.Reply, fx *saga.Effects) sagaPayout {
 	}
 	switch s := p.Sent[r.Name][r.Attempt-1]; {
 	case r.State == saga.ReplyDone:
-		p.Paid = append(p.Paid, s)
+		p.Paid = append(p.Paid, r)
 	case r.State == saga.ReplyFailed:
 		p.Failed = true
-		p = p.undo(s, fx)
+		p = p.undo(r, fx)
 	case p.Script.Retry:
 		s.Fate = sagaSucceeds
 		p = p.send(s, fx)
@@ -270,6 +293,9 @@ func (p sagaPayout) proceed(fx *saga.Effects) sagaPayout {
 	case len(p.Script.Waves) == 0:
 		fx.Complete()
 	default:
+		for _, r := range p.Paid {
+			fx.NothingToUndo(saga.Item(r.Name, r.Item))
+		}
 		for _, s := range p.Script.Waves[0] {
 			p = p.send(s, fx)
 		}

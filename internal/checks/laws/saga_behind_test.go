@@ -125,8 +125,8 @@ func TestSagaAnswerAfterDeadlineAtIsLate(t *testing.T) {
 		case <-ctx.Done():
 		}
 		return bus.Reply{}, ctx.Err()
-	}, bus.WithoutKey())
-	daybook.Handle(m.App, "withdraw", func(context.Context, string, sagaWithdraw) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
+	daybook.Handle(m.App, "withdraw", func(context.Context, string, sagaWithdraw) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey(), bus.CallsOut())
 	apptest.Start(t, m.App)
 
 	cases := []struct {
@@ -212,7 +212,7 @@ func TestSagaStartAfterADelayedCommandStartsANewRun(t *testing.T) {
 				case <-ctx.Done():
 				}
 				return bus.Reply{}, err
-			}, c.options...)
+			}, append(c.options, bus.CallsOut())...)
 			apptest.Start(t, m.App)
 			m.offer("", "seat", 0)
 			livetest.Eventually(t, "the handler runs", func() bool { return calls.Load() == 1 })

@@ -23,8 +23,7 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// Law 4: a saga hears the result of every command, and undoes every step that may have had an effect. Otherwise it is
-// stuck, for every reader.
+// Law 4: when a saga compensates, every effect is undone, or the instance is stuck for every reader.
 func TestSagasHearAndUndo(t *testing.T) {
 	programs := 100
 	if testing.Short() {

@@ -166,9 +166,11 @@ func (c sagaScope) work(s sagaStep, work string) sagaOutcome {
 	switch {
 	case fate.succeeds():
 		r.ends, r.done = []sagaEnd{sagaCompleted}, []string{work}
-	case s.Optional && (s.Deadline || fate == sagaRefuses || fate == sagaRefusesLate):
+	case fate == sagaIsVague:
+		r.ends = []sagaEnd{sagaStuck}
+	case s.Optional && (s.Deadline || fate.refusesEarly() || fate == sagaRefusesLate):
 		r.ends, r.leftOut = []sagaEnd{sagaCompleted}, []string{work}
-	case c.afterPivot, fate == sagaIsSilent && !s.Deadline, s.NoUndo && fate != sagaRefuses:
+	case c.afterPivot, fate == sagaIsSilent && !s.Deadline, s.NoUndo && !fate.refusesEarly():
 		r.ends = []sagaEnd{sagaStuck}
 	default:
 		r.ends = []sagaEnd{sagaCompensated}

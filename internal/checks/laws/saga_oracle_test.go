@@ -19,6 +19,9 @@ func (s sagaScript) result() ([]sagaEnd, map[string]int) {
 		effects[s.ID+send.To] = 0
 	}
 	for _, wave := range s.Waves {
+		if slices.ContainsFunc(wave, func(send sagaSend) bool { return send.Fate == sagaIsVague }) && !(s.Hasty && len(wave) > 1) {
+			return []sagaEnd{sagaStuck}, nil
+		}
 		for _, send := range wave {
 			switch {
 			case send.Fate.succeeds():

@@ -70,9 +70,11 @@ func (b sagaBuilder) buildStep(s sagaStep) saga.Step[sagaOrder] {
 		step.Do = saga.Until(func(sagaOrder) time.Time { return time.Unix(0, 0) })
 	case sagaWait:
 		step.Do = saga.Wait[sagaOrder]()
+		step.Earlier = saga.CountEarlier
 		step.NothingToUndo = "only waits"
 	case sagaTransfer:
 		step.Do = saga.Wait[sagaOrder]()
+		step.Earlier = saga.CountEarlier
 		_, step.Undo = b.buildCommands(s)
 	default:
 		step.Do, step.Undo = b.buildCommands(s)
@@ -126,17 +128,17 @@ func (s sagaStep) declare() saga.Step[sagaOrder] {
 func sagaUnchanged[E any](o sagaOrder, _ saga.Event[E]) sagaOrder { return o }
 
 func (b sagaBuilder) buildCommands(s sagaStep) (do, undo saga.Command[sagaOrder]) {
-	revert := sagaCommand(s, func(sagaFate) sagaRevert { return sagaRevert{} })
+	credit := sagaCommand(s, func(sagaFate) sagaCredit { return sagaCredit{} })
 	switch s.Form {
 	case sagaWriter:
-		return sagaCommand(s, func(f sagaFate) sagaWrite { return sagaWrite{f, s.NoUndo} }), revert
+		return sagaCommand(s, func(f sagaFate) sagaWrite { return sagaWrite{f} }), sagaCommand(s, func(sagaFate) sagaRevert { return sagaRevert{} })
 	case sagaCaller:
 		do = sagaCommand(s, func(f sagaFate) sagaCharge { return sagaCharge{f} })
 		return do, sagaCommand(s, func(f sagaFate) sagaRefund { return sagaRefund{f} })
 	case sagaReported:
 		return sagaSendFor(s, func(o sagaOrder, item string) sagaReport {
 			return sagaReport{o.fate(s.Name + o.Key + item), s.Channel, sagaSignal{b.process, o.ID, o.Key + item}}
-		}), revert
+		}), credit
 	case sagaFunction:
 		do = saga.Call(func(ctx context.Context, o sagaOrder, in saga.Invocation) (struct{}, error) {
 			work := s.calledWork(o, in)
@@ -147,7 +149,7 @@ func (b sagaBuilder) buildCommands(s sagaStep) (do, undo saga.Command[sagaOrder]
 			return struct{}{}, b.refund(ctx, in.Undoes, o.ID+work, o.fate(work))
 		}, nil)
 	}
-	return sagaCommand(s, func(f sagaFate) sagaDecide { return sagaDecide{f} }), revert
+	return sagaCommand(s, func(f sagaFate) sagaDecide { return sagaDecide{f} }), credit
 }
 
 // calledWork names the work of a call. In a step without Each, the item of the call is the key of the child.

@@ -17,7 +17,16 @@ type sagaProgram struct {
 	Flows     []sagaScript
 
 	ViewInterval time.Duration
+	Planted      sagaFault
 }
+
+// sagaFault takes a cure out of a program, by a declaration that is false. The law must then fail.
+type sagaFault string
+
+const (
+	sagaUndoesBlindly    sagaFault = "a step that has stored nothing is undone"
+	sagaPresumesNoEffect sagaFault = "a vague refusal counts as having had no effect"
+)
 
 type sagaProcess struct {
 	Name   string
@@ -72,6 +81,8 @@ const (
 	sagaIrreversible sagaFate = "succeeds, and refuses its undo"
 	sagaRefuses      sagaFate = "refuses before its effect"
 	sagaRefusesLate  sagaFate = "refuses after its effect"
+	sagaIsVague      sagaFate = "refuses after an effect outside the store, and does not say so"
+	sagaIsInvalid    sagaFate = "fails its validation"
 	sagaBreaks       sagaFate = "fails for good after its effect"
 	sagaIsDown       sagaFate = "fails in every attempt"
 	sagaIsSilent     sagaFate = "gets no answer"
@@ -87,12 +98,15 @@ func (f sagaFate) succeeds() bool {
 	return f == sagaSucceeds || f == sagaRecovers || f == sagaIrreversible
 }
 
+// refusesEarly reports whether the work is refused before it can have an effect.
+func (f sagaFate) refusesEarly() bool { return f == sagaRefuses || f == sagaIsInvalid }
+
 // sagaMishaps has the fates of each form, apart from a plain success.
 var sagaMishaps = map[sagaForm][]sagaFate{
-	sagaDecision: {sagaRefuses},
-	sagaAnswered: {sagaIsSilent, sagaRefuses},
+	sagaDecision: {sagaRefuses, sagaIsDown, sagaIsInvalid},
+	sagaAnswered: {sagaIsSilent, sagaRefuses, sagaIsDown},
 	sagaWriter:   {sagaRefusesLate, sagaBreaks, sagaRecovers, sagaRefuses},
-	sagaCaller:   {sagaRefusesLate, sagaBreaks, sagaIsDown, sagaRecovers, sagaRefuses, sagaIrreversible},
+	sagaCaller:   {sagaIsVague, sagaIsInvalid, sagaBreaks, sagaIsDown, sagaRecovers, sagaRefuses, sagaIrreversible},
 	sagaFunction: {sagaIsDown, sagaBreaks, sagaRecovers, sagaRefuses, sagaIrreversible},
 	sagaWait:     {sagaIsSilent},
 	sagaReported: {sagaIsSilent},
@@ -240,12 +254,7 @@ func sagaDrawProcess(t *rapid.T, form sagaForm) sagaProcess {
 	return p
 }
 
-// mishaps leaves out an exception to the law: a declared error of a pivot without Undo, after an effect outside the store.
-func (s sagaStep) mishaps() []sagaFate {
-	return slices.DeleteFunc(slices.Clone(sagaMishaps[s.Form]), func(f sagaFate) bool {
-		return s.NoUndo && s.Form == sagaCaller && f == sagaRefusesLate
-	})
-}
+func (s sagaStep) mishaps() []sagaFate { return slices.Clone(sagaMishaps[s.Form]) }
 
 func sagaDrawStep(t *rapid.T, name string, form sagaForm, mayHaveItems bool) sagaStep {
 	s := sagaStep{Name: name, Form: form}
@@ -287,7 +296,7 @@ func sagaDrawScript(t *rapid.T, id string) sagaScript {
 			s.Name = "tell"
 		}
 		if sagaRarely(t, "unlucky") {
-			s.Fate = rapid.SampledFrom([]sagaFate{sagaRefuses, sagaRefusesLate, sagaBreaks}).Draw(t, "mishap")
+			s.Fate = rapid.SampledFrom([]sagaFate{sagaRefuses, sagaIsVague, sagaBreaks}).Draw(t, "mishap")
 		} else if sagaRarely(t, "irreversible") {
 			s.Fate = sagaIrreversible
 		}

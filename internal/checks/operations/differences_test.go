@@ -58,7 +58,6 @@ var differences = map[string][]difference{
 	},
 
 	"export and import": {
-		{everyTenant, "continued/audits/finding saga-refusal-undeclared:bond", is(absent), "a file has no sagas"},
 		{everyTenant, "operating/*/refusal of the inline handler", is("which an inline projection would miss"), "only Store.Import can run inline handlers"},
 		{everyTenant, "operating/*/discard again", is("needed"), "a file has no dead letters, so each projection tries every event"},
 		{target, "operating/*/refusal of the history files", is(newDirectory), otherLog},
@@ -87,7 +86,6 @@ var differences = map[string][]difference{
 	"dump and restore": {},
 
 	"adopt": {
-		{target, "continued/audits/finding saga-refusal-undeclared:bond", is(absent), otherCounts},
 		{target, "operating/*/refusal before finishing {messaging,letters,held timers}", is("has a dead letter"), needsOperator},
 		{target, "operating/*/refusal before finishing failed commands", is("has failed: retry or dismiss it"), needsOperator},
 		{target, "operating/*/refusal before finishing {sagas,split orders,refused steps}", is("has the unfinished instance"), "waiting sagas and timers are not copied"},
@@ -106,7 +104,6 @@ var differences = map[string][]difference{
 	},
 
 	"move": {
-		{target, "continued/audits/finding saga-refusal-undeclared:bond", is(absent), otherCounts},
 		{target, "continued/effects/inbox received price 1", is("once"), otherInbox},
 	},
 }
@@ -116,7 +113,6 @@ const (
 	otherLog         = "a position has a meaning only in its own log"
 	otherInbox       = "the new store has its own topics, whose inbox knows no versions yet"
 	otherOperationID = "the ID of an operation depends on its tenant, so finished operations are not copied"
-	otherCounts      = "each store counts the suspicions of its own sagas, and reports one again when it recurs"
 	needsOperator    = "only an operator can decide what becomes of it"
 	unfinished       = "an export is no backup: the source's unfinished work does not continue in the target"
 )

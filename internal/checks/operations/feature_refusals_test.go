@@ -41,15 +41,16 @@ var refusedSteps = feature{
 	register: func(s *shop) {
 		rentals := daybook.Aggregate(s.App, rentalType)
 		daybook.Command(s.App, "rental.rent", rentals, func(c Rent, _ int) ([]Rented, error) { return []Rented{Rented(c)}, nil })
-		daybook.Handle(s.App, "bond.take", func(context.Context, string, TakeBond) (bus.Reply, error) {
-			return bus.Reply{}, errNoBond
-		}, bus.WithoutKey())
+		daybook.Handle(s.App, "bond.take", func(ctx context.Context, _ string, _ TakeBond) (bus.Reply, error) {
+			_, err := rentals.Handle(ctx, "bond", func(int) ([]Rented, error) { return nil, errNoBond })
+			return bus.Reply{}, bus.Permanent(err)
+		}, bus.CallsOut())
 		daybook.Handle(s.App, "bond.release", func(_ context.Context, _ string, c ReleaseBond) (bus.Reply, error) {
 			if s.outside.rejects(c.Name) {
 				return bus.Reply{}, bus.Refuse("locked", errors.New("the bond is locked"))
 			}
 			return bus.Reply{}, nil
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 		s.Sagas(saga.FromNow(bond))
 	},
 	fill: func(t *tenant) {

@@ -62,7 +62,7 @@ func register(app *daybook.App) {
 	daybook.Handle(app, "ship", func(ctx context.Context, id string, c ship) (bus.Reply, error) {
 		_, err := accounts.Handle(ctx, id, func(int) ([]any, error) { return []any{posted(c)}, nil })
 		return bus.Reply{}, err
-	})
+	}, bus.CallsOut())
 	app.Project(busy, quiet)
 	app.Sagas(delivery)
 }

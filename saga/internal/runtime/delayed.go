@@ -30,7 +30,7 @@ func (p *eventPlan) findExecuted(ctx context.Context, tx pgx.Tx, events []routed
 		}
 		for _, s := range last.state.Steps {
 			starts = append(starts, store.NextStart{
-				Run: last.ID, Event: routed.event, Command: flow.CommandID(last.Header.Ref, s.Name, flow.Do, s.Intent),
+				Run: last.ID, Event: routed.event, Command: flow.CommandID(last.state.Ref, s.Name, flow.Do, s.Intent),
 				Scope: tenancy.Scope(last.Header.KeyTenant, actorOf(p.name)),
 			})
 		}

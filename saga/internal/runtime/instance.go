@@ -62,6 +62,9 @@ func (sg *Saga) restore(inst *instance) error {
 	if err := inst.machine.Restore(&state, inst.Data, inst.ContentType, inst.Progress); err != nil {
 		return instanceError("restore ", state.Ref, err)
 	}
+	if err := restoreSalt(&state); err != nil {
+		return instanceError("restore ", state.Ref, err)
+	}
 	if delayed, ok := state.Data.(flow.DelayedCommand); ok {
 		if err := inst.checkOwner(delayed.CommandData()); err != nil {
 			return err
@@ -107,12 +110,16 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, in input
 		run, inst.Position = max(run, last.Run+1), last.Position // no earlier run has seen an event after this position
 	}
 	inst.ID = store.ID{Key: key, Run: run}
-	ref := flow.Ref{Saga: t.name, Key: key, Run: run}
+	salt, err := t.saltOf(ctx, in.StoredEvent().ID)
+	if err != nil {
+		return err
+	}
+	ref := flow.Ref{Saga: t.name, Key: key, Run: run, Salt: salt}
 	in.Now = t.Now
 	tenant := t.tenantOf(in.Event.Metadata.Tenant)
 	ctx, span := t.startSpan(tenancy.AsWorker(ctx, tenant), inst, &in)
 	var fx flow.Effects
-	err := t.safely(func() (err error) {
+	err = t.safely(func() (err error) {
 		inst.state, fx, err = m.Begin(ctx, t.sender, ref, in.Input)
 		return err
 	})
@@ -126,6 +133,7 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, in input
 		inst.state.StartedAt = t.Now
 	}
 	inst.state.KeyTenant = tenant
+	keepSalt(inst.state)
 	inst.Header = *inst.state
 	t.instances[inst.ID], t.latest[key] = inst, inst
 	t.counts[Started]++
@@ -252,6 +260,9 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 		}
 	}
 	for _, c := range fx.Commands {
+		if c.Again && c.Direction == flow.Undo {
+			c.UndoIf = inst.state.ConditionOf(c)
+		}
 		meta := eventstore.Metadata{
 			Tenant: inst.Header.Tenant, CorrelationID: inst.Header.CorrelationID, CausationID: in.causation, Actor: actorOf(t.name), Headers: in.trace,
 		}

@@ -320,6 +320,9 @@ func (t *txn) applyStep(ctx context.Context, original *txn, s *localStep, events
 		}
 	}
 	reply := flow.Input{Reply: &flow.Reply{Command: s.ID, State: flow.ReplyDone, At: t.Now}, Origin: origin}
+	if len(events) == 0 {
+		reply.Reply.Code = flow.CodeNoEvents
+	}
 	message := &eventstore.RecordedEvent{EventData: eventstore.EventData{Metadata: s.Metadata}, RecordedAt: t.Now} // for its trace context
 	return t.apply(ctx, inst, input{Input: reply, index: inst.lastInput, causation: s.ID.String(), message: message})
 }

@@ -119,7 +119,7 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) err
 
 // reactorCommandFailed handles the reply to a reactor's failed command. At first it returns an error, which makes the
 // reply a dead letter. When that is redriven, it sends the command again, and likewise those whose replies have waited
-// behind it. Each gets a new ID, because the dispatcher has stored the failure under the old one.
+// behind it. Each keeps its ID, which its handler may have passed to a provider.
 func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origin, r flow.Reply, e *eventstore.RecordedEvent) error {
 	c := flow.Command{ID: o.ID, Direction: flow.Do, Intent: o.Intent}
 	if err := t.Store.Reload(ctx, tx, &c); err != nil {
@@ -134,7 +134,7 @@ func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origi
 		return failedCommandError{fmt.Errorf("saga: reactor %q: command %s to %q for event %s failed (%s): %s",
 			t.name, c.Type, c.Target, event, r.Code, r.Reason)}
 	}
-	c.ID = flow.ReactorCommandID(t.name, o.ID, 0)
+	c.Again, c.Rerun = true, true
 	meta := eventstore.Metadata{Tenant: e.Metadata.Tenant, CorrelationID: e.Metadata.CorrelationID, CausationID: event, Actor: actorOf(t.name)}
 	t.sends = append(t.sends, store.Command{Command: c, From: o.From, Metadata: meta})
 	return nil

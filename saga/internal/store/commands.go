@@ -28,7 +28,7 @@ type Command struct {
 }
 
 // Send records a new command. For a command that is sent again, it records only the time, and discards
-// the result if the command is to run again.
+// the result and reopens the command if it is to run again.
 func (c *Changes) Send(s Command) {
 	if s.Rerun {
 		c.rerun.add(s.ID.String())
@@ -142,7 +142,8 @@ UPDATE {schema}.saga_commands
 const returnedCondition = `state = 'failed' AND code = '` + flow.CodeReturned + `'`
 
 const rerunSQL = `
-UPDATE {schema}.saga_commands SET state = 'sent', code = '', reason = '', replied_at = NULL WHERE command = ANY ($1::text[]::uuid[])`
+UPDATE {schema}.saga_commands SET state = 'sent', code = '', reason = '', replied_at = NULL, closed = false
+ WHERE command = ANY ($1::text[]::uuid[])`
 
 const closeSQL = `UPDATE {schema}.saga_commands SET closed = true WHERE command = ANY ($1::text[]::uuid[]) AND NOT closed`
 

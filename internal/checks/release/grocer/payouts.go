@@ -19,7 +19,7 @@ func (g *grocer) registerPayouts() {
 	growers := []string{"ann", "bob", "cy"}
 	daybook.Handle(g.app, "grower.pay", func(ctx context.Context, grower string, _ pay) (bus.Reply, error) {
 		return bus.Reply{}, g.provider.Call(ctx, grower, 1, "")
-	}, bus.WithoutKey())
+	}, bus.WithoutKey(), bus.CallsOut())
 	g.app.Sagas(saga.Define(saga.Flow[payout]{
 		Name: "payout", Version: 1, Events: orderEvents, Notifications: []string{},
 		Start: saga.StartOn(func(saga.Event[settled]) payout { return payout{} }).HoldSecond(),

@@ -109,7 +109,7 @@ func (m *market) call(ctx context.Context, target string, n int, key string) err
 }
 
 func handle[C mail | letter](m *market, app *daybook.App, name string) {
-	typ := bus.TypeOf[C](name, bus.WithoutKey(), bus.Target(func(c C) string { return mail(c).Target }))
+	typ := bus.TypeOf[C](name, bus.WithoutKey(), bus.CallsOut(), bus.Target(func(c C) string { return mail(c).Target }))
 	bus.Handle(app.Bus(), typ, func(ctx context.Context, c C) (bus.Reply, error) {
 		return bus.Reply{}, m.call(ctx, mail(c).Target, mail(c).N, "")
 	})

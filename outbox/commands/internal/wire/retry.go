@@ -19,6 +19,8 @@ const (
 	// HeaderEffect is set on the reply to a saga's command that was refused, and whose handler may have had an effect. It
 	// is a refusals.Effect.
 	HeaderEffect = headerPrefix + "effect"
+	// HeaderUndoIf carries the flow.Condition of an undo that has one.
+	HeaderUndoIf = headerPrefix + "undo-if"
 )
 
 // SetRetryHeader adds HeaderRetry, unless r is zero.
