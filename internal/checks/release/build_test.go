@@ -132,6 +132,8 @@ var upgradeSteps = []struct{ file, released, today string }{
 	{bank + "/domain.go", "Send: saga.Send(", "Do:   saga.Send("},
 	{shop + "/domain.go", "Send: saga.Send(", "Do: saga.Send("},
 	{shop + "/domain.go", "", ".Offset(0)"},
+	{grocer + "/payouts.go", "", ", bus.CallsOut()"},
+	{market + "/domain.go", "", ", bus.CallsOut()"},
 	{grocer + "/payouts.go", "", ".HoldSecond()"},
 	{market + "/sagas.go", "", ".HoldSecond()"},
 	{grocer + "/payouts.go", `"pay"`, `saga.Item("pay", grower)`},
