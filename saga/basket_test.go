@@ -84,7 +84,7 @@ func basketProcess() saga.Process[basket] {
 		Steps: []basketStep{
 			{Name: "reserve", Each: basket.skus, Do: saga.SendEach(basket.line), Undo: saga.SendEach(basket.line), OnItemRefusal: basket.soldOut, Deadline: time.Minute},
 			{
-				Name: "review", If: basket.risky, Do: saga.Wait[basket](), Deadline: 48 * time.Hour, NothingToUndo: "only waits",
+				Name: "review", If: basket.risky, Do: saga.Wait[basket](), Earlier: saga.CountEarlier, Deadline: 48 * time.Hour, NothingToUndo: "only waits",
 				Succeeded: byBasket[basketApproved](), Refused: byBasket[basketRejected](),
 			},
 			{Name: "charge", Do: send, Undo: send},

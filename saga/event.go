@@ -18,11 +18,19 @@ type Event[E any] = eventstore.Event[E]
 // broker delivers it late, those events are stored until the run starts. For the same two reasons, events with
 // different partition keys may arrive out of log order.
 //
-// The first run of a key also receives the success of a [Wait] that another stream has recorded up to an hour before the
-// start event. A finding reports the other events that precede a start, and those whose key gets no instance.
+// An event that precedes the start event makes the instance stuck, unless [Key.Earlier] or [Step.Earlier] declares whether
+// it counts. A finding reports the events whose key gets no instance.
 type Key[E any] struct {
 	of, item  func(Event[E]) string
 	namesItem bool
+	earlier   EarlierAnswers
+}
+
+// Earlier returns a copy of the key that declares whether an instance receives the events that were recorded before its
+// start event. In a [Wait], [Step.Earlier] decides instead.
+func (k Key[E]) Earlier(meaning EarlierAnswers) Key[E] {
+	k.earlier = meaning
+	return k
 }
 
 // KeyOf returns a Key for events that the saga's commands did not cause, such as webhooks and user actions. The
@@ -62,10 +70,11 @@ type untypedKey struct {
 	event     reflect.Type
 	of, item  eventReader[string] // nil if KeyOf was given nil; only ItemKeyOf sets item
 	namesItem bool
+	earlier   EarlierAnswers
 }
 
 func (k Key[E]) key() untypedKey {
-	return untypedKey{event: reflect.TypeFor[E](), of: readEvent(k.of), item: readEvent(k.item), namesItem: k.namesItem}
+	return untypedKey{event: reflect.TypeFor[E](), of: readEvent(k.of), item: readEvent(k.item), namesItem: k.namesItem, earlier: k.earlier}
 }
 
 // eventReader is a function of an [Event], without the type of its payload.

@@ -196,6 +196,7 @@ func (l treeLens[S]) step(p *treeProgram, n *treeNode, at treePlace, member bool
 	case kind <= 7 && p.wait == nil:
 		p.wait = n
 		s.Do, s.Undo, s.Deadline = saga.Wait[S](), send, time.Hour
+		s.Earlier = saga.CountEarlier
 		if p.IntN(2) == 0 {
 			s.Deadline, s.DeadlineAt = 0, l.expiry
 		}

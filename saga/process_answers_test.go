@@ -1,7 +1,6 @@
 package saga_test
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -145,17 +144,76 @@ func TestAnOperatorsEventMustNameItsOwnItem(t *testing.T) {
 	}
 }
 
-func TestAReplacedEarlyRefusalIsReported(t *testing.T) {
+func TestTheFirstFinalAnswerWinsWhateverTheTiming(t *testing.T) {
 	t.Parallel()
-	m := marketMachine(t, marketWith(afterCheck))
-	i, _ := beginMarket(t, m, marketPlaced{Lines: map[string][]string{"a": nil}})
-	_, declineErr := m.React(t.Context(), treePreparer{}, i, treeEvent("market.declined", marketDeclined{"a"}))
-	fx, acceptErr := m.React(t.Context(), treePreparer{}, i, treeEvent("market.accepted", marketAccepted{"a"}))
-	if err := errors.Join(declineErr, acceptErr); err != nil {
-		t.Fatal(err)
+	rejected, approved := basketRejected{}, basketApproved{}
+	for name, c := range map[string]struct {
+		answers  []any
+		optional bool
+		end      flow.State
+		undos    int
+	}{
+		"rejected, then approved":           {[]any{rejected, approved}, false, flow.Compensated, 1},
+		"rejected twice, then approved":     {[]any{rejected, rejected, approved}, false, flow.Compensated, 1},
+		"approved, then rejected":           {[]any{approved, rejected}, false, flow.Completed, 0},
+		"optional, rejected, then approved": {[]any{rejected, approved}, true, flow.Completed, 1},
+	} {
+		for early := range len(c.answers) + 1 {
+			t.Run(fmt.Sprint(name, ", ", early, " early"), func(t *testing.T) {
+				p := basketProcess()
+				p.Steps = p.Steps[:reviewStep+1]
+				p.CancelOn, p.CancelRefused = nil, saga.Command[basket]{}
+				review := &p.Steps[reviewStep]
+				review.NothingToUndo, review.Undo, review.Optional = "", saga.Send(basket.command), c.optional
+				if c.optional {
+					review.OnRefusal = func(b basket, _ string) basket { return b }
+				}
+				d, _ := placeBasket(t, p, riskyLine)
+				var sent []string
+				for _, answer := range c.answers[:early] {
+					sent = append(sent, d.event(answer))
+				}
+				sent = append(sent, d.done("reserve:a"))
+				for _, answer := range c.answers[early:] {
+					sent = append(sent, d.event(answer))
+				}
+				for n := 0; n < len(sent); n++ {
+					for command := range strings.SplitSeq(sent[n], ", ") {
+						if command != "" {
+							sent = append(sent, d.done(command))
+						}
+					}
+				}
+				if got := strings.Count(strings.Join(sent, ", "), "review undo"); got != c.undos {
+					t.Errorf("got %d undos of the review among %q, want %d", got, sent, c.undos)
+				}
+				d.wantEnd(c.end)
+			})
+		}
 	}
-	want := []flow.GuessAt{{Guess: flow.GuessRefusalReplaced, Step: "accept:a"}}
-	if !slices.Equal(fx.Guesses, want) || !strings.Contains(fmt.Sprint(fx.History), "has replaced market.declined") {
-		t.Errorf("got the guesses %+v and the history %+v, want the refusal in both", fx.Guesses, fx.History)
-	}
+}
+
+func TestAnEarlyRefusalDecidesItsItemOrChild(t *testing.T) {
+	t.Parallel()
+	bothKinds(t, func(t *testing.T, def saga.Definition) {
+		m := marketMachine(t, def)
+		i, begun := beginMarket(t, m, marketPlaced{Lines: map[string][]string{"a": nil}})
+		inputs := []flow.Input{treeEvent("market.declined", marketDeclined{"a"}), treeEvent("market.accepted", marketAccepted{"a"})}
+		dismissed := 0
+		for inputs = append(inputs, replyTo(begun.Commands[0], flow.Reply{State: flow.ReplyDone})); len(inputs) > 0; inputs = inputs[1:] {
+			fx, err := m.React(t.Context(), treePreparer{}, i, inputs[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, c := range fx.Commands {
+				if c.Step == "accept:a" && c.Direction == flow.Undo {
+					dismissed++
+				}
+				inputs = append(inputs, replyTo(c, flow.Reply{State: flow.ReplyDone}))
+			}
+		}
+		if i.State != flow.Compensated || dismissed != 1 {
+			t.Errorf("got a %s instance and %d undos of the acceptance, want a compensated one and one undo", i.State, dismissed)
+		}
+	})
 }

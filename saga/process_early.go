@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -12,6 +13,10 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 )
+
+// overruledExtra plus the name of a step is the key in Instance.Extra of a success that has followed the step's early
+// refusal. It is stored.
+const overruledExtra = lateEventExtra + "overruled_"
 
 // eventCopy is the stored form of an answer that arrived before its step started, and of the event of a [CallOn]. Its
 // field names and JSON names must not change.
@@ -79,27 +84,7 @@ func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType 
 			t.dropStray(step.name)
 			return nil
 		}
-		if before, ok := t.i.Extra[earlyExtra+step.name]; ok {
-			part, err := t.earlyAnswer(step, before)
-			if err != nil {
-				return err
-			}
-			if e := part.Event; step.answers[e.Type].outcome == succeeded {
-				t.ignore(step.name, eventType+", because "+e.Type+" had already arrived before the step started")
-				return nil
-			}
-			if e := part.Event; step.answers[e.Type].outcome == refused && answer.outcome != refused {
-				t.note("ignored", step.name, "early answer dropped: "+eventType+" has replaced "+e.Type)
-				t.fx.Guesses = append(t.fx.Guesses, flow.GuessAt{Guess: flow.GuessRefusalReplaced, Step: step.name})
-			}
-		}
-		text, err := encodeEarly(t.in.StoredEvent())
-		if err != nil {
-			return fmt.Errorf("saga: store early answer %q: %w", eventType, err)
-		}
-		t.i.Extra[earlyExtra+step.name] = text
-		t.note("answered", step.name, eventType+", stored until the step starts")
-		return nil
+		return t.storeEarly(step, answer)
 	}
 	// The instance is compensating or has ended. If the external system did the work anyway, it must be undone.
 	if answer.outcome != succeeded || t.i.State == flow.Completed || !step.undo.isSet() && !t.compensatesDespite(step) {
@@ -116,6 +101,64 @@ func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType 
 		t.reportLatePivot(t.i.Step(step.name))
 	}
 	return t.undoNext()
+}
+
+// storeEarly keeps the input for a step that has not started. The first success or refusal decides the step, as it would
+// if the step had started. A success that follows a refusal is kept for [transition.deliverOverruled].
+func (t *transition) storeEarly(step *stepPlan, answer answerPlan) error {
+	key, eventType := earlyExtra+step.name, t.in.Event.Type
+	if before, ok := t.i.Extra[key]; ok {
+		part, err := t.earlyAnswer(step, before)
+		if err != nil {
+			return err
+		}
+		switch first := step.answers[part.Event.Type].outcome; {
+		case first == refused && answer.outcome == succeeded && t.i.Extra[overruledExtra+step.name] == "":
+			key = overruledExtra + step.name
+		case first != failed:
+			t.ignore(step.name, eventType+", because "+part.Event.Type+" had already arrived before the step started")
+			return nil
+		}
+	}
+	text, err := encodeEarly(t.in.StoredEvent())
+	if err != nil {
+		return fmt.Errorf("saga: store early answer %q: %w", eventType, err)
+	}
+	t.i.Extra[key] = text
+	t.note("answered", step.name, eventType+", stored until the step starts")
+	return nil
+}
+
+// deliverOverruled follows a reaction. Once an early refusal has been used, the success that followed it is a late one,
+// and is undone like any other.
+func (t *transition) deliverOverruled() error {
+	var names []string
+	for key := range t.i.Extra {
+		if name, ok := strings.CutPrefix(key, overruledExtra); ok && t.i.Extra[earlyExtra+name] == "" {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	step := *t.m.declared(slices.Min(names))
+	step.name = slices.Min(names)
+	part, err := t.lateSuccess(&step, t.i.Extra[overruledExtra+step.name])
+	if err != nil {
+		return err
+	}
+	stored, err := decodeEarly(t.i.Extra[overruledExtra+step.name])
+	if err != nil {
+		return err
+	}
+	delete(t.i.Extra, overruledExtra+step.name)
+	in := t.in
+	t.in = flow.Input{Now: in.Now, Event: part.Event, Stored: stored, Payload: part.Payload, ByKey: true}
+	err = t.deliverAnswer(step.name)
+	if t.in = in; err != nil {
+		return err
+	}
+	return t.deliverOverruled()
 }
 
 // appendDone records a step as done although its command was never sent.
@@ -140,9 +183,19 @@ func (t *transition) takeEarly(step *stepPlan) (string, outcome, error) {
 	return part.Event.Type, answer.outcome, err
 }
 
-// earlyAnswer decodes a stored early answer. If the event was split, it returns the first part that is a success, or
-// else the last answer. Separate events follow the same rule.
-func (t *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventPart, err error) {
+// earlyAnswer decodes a stored early answer. If the event was split, it returns the first part that is a success or a
+// refusal, or else the last answer. Separate events follow the same rule.
+func (t *transition) earlyAnswer(step *stepPlan, text string) (flow.EventPart, error) {
+	return t.storedAnswer(step, text, succeeded, refused)
+}
+
+// lateSuccess decodes a success that was stored for an undo.
+func (t *transition) lateSuccess(step *stepPlan, text string) (flow.EventPart, error) {
+	return t.storedAnswer(step, text, succeeded)
+}
+
+// storedAnswer returns the first part of a stored event that has one of the wanted outcomes, or else its last answer.
+func (t *transition) storedAnswer(step *stepPlan, text string, wanted ...outcome) (found flow.EventPart, err error) {
 	e, err := decodeEarly(text)
 	if err != nil {
 		return found, err
@@ -159,7 +212,7 @@ func (t *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventP
 			}
 		}
 		if ok {
-			if found = part; answer.outcome == succeeded {
+			if found = part; slices.Contains(wanted, answer.outcome) {
 				break
 			}
 		}

@@ -134,6 +134,9 @@ func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.
 		err = t.resolveCancel()
 	}
 	if err == nil {
+		err = t.deliverOverruled()
+	}
+	if err == nil {
 		err = cmp.Or(t.checkParts(), t.checkDeadlines())
 	}
 	if err != nil {

@@ -304,7 +304,7 @@ func (t *transition) stateForUndo(step *stepPlan) (any, error) {
 		return nil, err
 	}
 	for _, text := range events {
-		part, err := t.earlyAnswer(step, text)
+		part, err := t.lateSuccess(step, text)
 		if err != nil {
 			return nil, err
 		}

@@ -131,7 +131,7 @@ func TestOptionalWait(t *testing.T) {
 	def := checkoutWith(func(p *saga.Process[shop]) {
 		declined := saga.KeyOf(func(saga.Event[paymentDeclined]) string { return "812" })
 		p.Steps[1] = saga.Step[shop]{
-			Name: "tip", Optional: true, Do: saga.Wait[shop](), Deadline: time.Hour, Undo: saga.Send(shop.refund),
+			Name: "tip", Optional: true, Do: saga.Wait[shop](), Earlier: saga.CountEarlier, Deadline: time.Hour, Undo: saga.Send(shop.refund),
 			Succeeded: answers{saga.OnKey(payment, shop.paid)}, Refused: answers{saga.OnKey(declined, unchanged[paymentDeclined])},
 		}
 	})
@@ -153,7 +153,7 @@ func TestUndoOfALeftOutStepSeesEveryLateEvent(t *testing.T) {
 	}
 	def := checkoutWith(func(p *saga.Process[shop]) {
 		p.Steps[1] = saga.Step[shop]{
-			Name: "tip", Optional: true, Do: saga.Wait[shop](), Deadline: time.Hour, Undo: saga.Send(shop.refund),
+			Name: "tip", Optional: true, Do: saga.Wait[shop](), Earlier: saga.CountEarlier, Deadline: time.Hour, Undo: saga.Send(shop.refund),
 			Succeeded: answers{saga.OnKey(payment, collect)},
 		}
 	})

@@ -22,18 +22,30 @@ const untilTimer = "/until"
 // return a bank transfer. After the pivot, a missed deadline makes the instance stuck until the event arrives.
 func Wait[S any]() Command[S] { return Command[S]{kind: flow.KindWait} }
 
-// EarlierAnswers is the type of [Step.Earlier].
+// EarlierAnswers is the type of [Step.Earlier], and the argument of [Key.Earlier].
 type EarlierAnswers int
 
 const (
 	// CountEarlier suits a key that names one piece of work, such as an order whose payment may be recorded first. The
 	// first instance of a key takes a success or refusal from before its start event, in whatever stream. Such an answer
-	// is kept for a day, and is reported as dropped if no instance starts by then.
+	// is kept for a day, and is reported as dropped if no instance starts by then. A later instance of the key is stuck
+	// at such an answer, which may have been meant for the one before.
 	CountEarlier EarlierAnswers = iota + 1
 	// IgnoreEarlier suits a key that has a past, such as an account whose old payments settle no new debt. Only the
 	// answers that follow the start event count.
 	IgnoreEarlier
 )
+
+// treatment returns what the runtime does with an earlier answer.
+func (e EarlierAnswers) treatment() flow.Earlier {
+	switch e {
+	case CountEarlier:
+		return flow.EarlierCounted
+	case IgnoreEarlier:
+		return flow.EarlierIgnored
+	}
+	return flow.EarlierHeld
+}
 
 // Until returns the Do of a step that pauses until the time that f returns. f is called when the step starts, and must
 // be pure: derive the time from an event. If the time is zero or has passed, the step does not pause.

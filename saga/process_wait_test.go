@@ -69,7 +69,7 @@ func TestWaitForAnEvent(t *testing.T) {
 func TestWaitAfterThePivotIsStuckAtItsDeadline(t *testing.T) {
 	t.Parallel()
 	p := basketProcess()
-	p.Steps = []basketStep{p.Steps[pivotStep], {Name: "arrive", Do: saga.Wait[basket](), Succeeded: byBasket[basketShipped](), Deadline: time.Hour}}
+	p.Steps = []basketStep{p.Steps[pivotStep], {Name: "arrive", Do: saga.Wait[basket](), Earlier: saga.CountEarlier, Succeeded: byBasket[basketShipped](), Deadline: time.Hour}}
 	d, _ := placeBasket(t, p, riskyLine)
 	d.done("ship")
 	d.want(d.fire("arrive/deadline"), "")

@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -22,21 +23,36 @@ func (m *baseMachine) routing() flow.Routing {
 		r.KeySources[eventType] = start.source
 		r.KeepsFirst[eventType] = start.second == keepFirst
 	}
+	r.Earlier = map[string]flow.Earlier{}
+	for eventType, keys := range m.keys {
+		r.Earlier[eventType] = keys[0].earlier.treatment()
+		if slices.ContainsFunc(keys, func(k untypedKey) bool { return k.earlier != keys[0].earlier }) {
+			r.Earlier[eventType] = flow.EarlierHeld
+		}
+	}
 	return r
+}
+
+// earlierQuestions returns a question for each keyed event that can precede a start, and does not say whether it then counts.
+func earlierQuestions(r flow.Routing) (questions []flow.Question) {
+	for _, eventType := range slices.Sorted(maps.Keys(r.Earlier)) {
+		if r.Earlier[eventType] == flow.EarlierHeld && !r.OnlyEventIDs() {
+			questions = append(questions, flow.Question{
+				Case:    fmt.Sprintf("a %q that preceded the start event was dropped, and would now make the instance stuck", eventType),
+				Remedy:  flow.EarlierRemedy,
+				OfStart: true,
+			})
+		}
+	}
+	return questions
 }
 
 func (m *processMachine) routing() flow.Routing {
 	r := m.baseMachine.routing()
 	r.DatedDeadlines = slices.ContainsFunc(m.all, func(s *stepPlan) bool { return s.deadlineAt != nil })
-	r.Awaited = map[string]flow.Awaited{}
 	for eventType, step := range m.byKey {
-		switch {
-		case step.earlier == CountEarlier:
-			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierCounted}
-		case step.earlier == IgnoreEarlier:
-			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierIgnored}
-		case step.does == flow.KindWait && step.answers[eventType].outcome == succeeded:
-			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierGuessed}
+		if step.earlier != 0 {
+			r.Earlier[eventType] = step.earlier.treatment()
 		}
 	}
 	return r

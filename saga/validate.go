@@ -51,6 +51,7 @@ func (c *validator) definition(parts flow.Parts, diagram func() string) *definit
 		m.collectRoutes()
 		parts.Routing = m.routing()
 		c.asked = append(c.asked, m.startQuestions()...)
+		c.asked = append(c.asked, earlierQuestions(parts.Routing)...)
 	}
 	parts.Questions = c.asked
 	if len(c.errs) == 0 {
@@ -94,6 +95,9 @@ func (c *validator) checkEvent(step, field string, t reflect.Type) bool {
 func (c *validator) checkKey(step, field string, t reflect.Type, key *untypedKey) {
 	if key != nil && key.of == nil {
 		c.addError(step, "pass a function to KeyOf", "field %s: the key of %s has no function", field, t)
+	}
+	if key != nil && key.earlier != 0 && key.earlier.treatment() == flow.EarlierHeld {
+		c.addError(step, "use saga.CountEarlier or saga.IgnoreEarlier", "field %s: the key of %s has Earlier(%d)", field, t, key.earlier)
 	}
 	if key != nil && key.namesItem && step == "" {
 		c.addError(step, "use saga.KeyOf", "field %s: ItemKeyOf names an item, but %s concerns a whole instance", field, t)

@@ -29,6 +29,7 @@ func TestUnsafeBasketDefinitionsAreRefused(t *testing.T) {
 		"no command that could fail":          func(p *process) { p.Steps[reviewStep].Retry.Attempts = 3 },
 		"neither Undo nor NothingToUndo":      func(p *process) { p.Steps[reviewStep].NothingToUndo = "" },
 		"only a Wait can take":                func(p *process) { p.Steps[chargeStep].Earlier = saga.CountEarlier },
+		"add Earlier: saga.CountEarlier":      func(p *process) { p.Steps[reviewStep].Earlier = 0 },
 		"field Earlier is 7":                  func(p *process) { p.Steps[chargeStep].Earlier = 7 },
 		"can only be the Do":                  func(p *process) { p.Steps[chargeStep].Undo = saga.Wait[basket]() },
 		"OnDeadline and no Deadline":          func(p *process) { p.Steps[chargeStep].OnDeadline = func(b basket) basket { return b } },

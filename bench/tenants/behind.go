@@ -156,7 +156,7 @@ func (h *neighbourhood) newApp() {
 		}),
 		Steps: []saga.Step[order]{
 			{
-				Name: "amend", If: func(order) bool { return false }, Do: saga.Wait[order](), Deadline: time.Hour, NothingToUndo: "it only waits",
+				Name: "amend", If: func(order) bool { return false }, Do: saga.Wait[order](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "it only waits",
 				Succeeded: []saga.Answer[order]{saga.OnKey(byFile, func(o order, _ saga.Event[filed]) order { return o })},
 			},
 			{Name: "note", Do: saga.Send(func(o order) (string, addNote) { return o.ID, note }), NothingToUndo: "a note is harmless"},

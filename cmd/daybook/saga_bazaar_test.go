@@ -85,7 +85,7 @@ func bazaarSaga(m *market) saga.Definition {
 	reserve := ofPart(m, "reserve", "release")
 	reserve.Each = func(p bazaarPart) []string { return p.Items }
 	accept := saga.Step[bazaarPart]{
-		Name: "accept", Do: saga.Wait[bazaarPart](), NothingToUndo: "only waits",
+		Name: "accept", Do: saga.Wait[bazaarPart](), Earlier: saga.CountEarlier, NothingToUndo: "only waits",
 		If:        func(p bazaarPart) bool { return p.has("accept waits") || p.has("accept lapses") },
 		Succeeded: []saga.Answer[bazaarPart]{saga.OnKey(bySeller, func(p bazaarPart, _ saga.Event[bazaarAccepted]) bazaarPart { return p })},
 		DeadlineAt: func(p bazaarPart) time.Time {

@@ -22,7 +22,7 @@ func TestWhyShowsAnAnswerAfterTheDeadline(t *testing.T) {
 	checkout := saga.Define(saga.Process[order]{
 		Name: "checkout", Version: 1, Events: apptest.Events,
 		Start: saga.StartOn(func(saga.Event[apptest.Placed]) order { return order{} }),
-		Steps: []saga.Step[order]{{Name: "webhook", Do: saga.Wait[order](), Deadline: time.Millisecond, NothingToUndo: "only waits", Succeeded: paid}},
+		Steps: []saga.Step[order]{{Name: "webhook", Do: saga.Wait[order](), Earlier: saga.CountEarlier, Deadline: time.Millisecond, NothingToUndo: "only waits", Succeeded: paid}},
 	})
 	pool := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, pool, apptest.WithSagas(checkout)))

@@ -92,13 +92,13 @@ func basketSaga() saga.Definition {
 				Undo: saga.SendEach(func(p errandPlan, _ string) (string, useStall) { return p.command("unreserve", "") }),
 			},
 			{
-				Name: "review", If: only("review"), Do: saga.Wait[errandPlan](), Succeeded: answers{byErrand[basketApproved]()},
+				Name: "review", If: only("review"), Do: saga.Wait[errandPlan](), Earlier: saga.CountEarlier, Succeeded: answers{byErrand[basketApproved]()},
 				Deadline: 48 * time.Hour, NothingToUndo: "only waits",
 			},
 			{Name: "grace", Do: saga.Until(func(p errandPlan) time.Time { return p.ShipAfter })},
 			{Name: "pay", Do: send("pay"), Pivot: true, Succeeded: answers{saga.On(func(p errandPlan, _ saga.Event[stallUsed]) errandPlan { return p })}},
 			{Name: "ship", Do: send("ship")},
-			{Name: "sign", If: only("sign"), Do: saga.Wait[errandPlan](), Succeeded: answers{byErrand[basketSigned]()}, Deadline: time.Millisecond},
+			{Name: "sign", If: only("sign"), Do: saga.Wait[errandPlan](), Earlier: saga.CountEarlier, Succeeded: answers{byErrand[basketSigned]()}, Deadline: time.Millisecond},
 		},
 		Completed: send("completed"), Compensated: send("compensated"),
 	})

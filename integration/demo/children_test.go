@@ -66,7 +66,7 @@ func splitOrderSaga(repaired *atomic.Bool) saga.Definition {
 	fulfil := []saga.Step[sellerPart]{
 		{Name: "reserve", Each: func(sellerPart) []string { return []string{"cup", "tea"} }, Do: reserve, Undo: release},
 		{
-			Name: "pack", If: func(p sellerPart) bool { return p.Fault == "slow" }, Do: saga.Wait[sellerPart](), Deadline: 48 * time.Hour, NothingToUndo: "only waits",
+			Name: "pack", If: func(p sellerPart) bool { return p.Fault == "slow" }, Do: saga.Wait[sellerPart](), Earlier: saga.CountEarlier, Deadline: 48 * time.Hour, NothingToUndo: "only waits",
 			Succeeded: []saga.Answer[sellerPart]{saga.OnKey(bySeller, func(p sellerPart, _ saga.Event[partPacked]) sellerPart { return p })},
 		},
 		{Name: "label", Do: label, Undo: succeeds[sellerPart]()},

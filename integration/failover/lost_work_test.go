@@ -55,7 +55,7 @@ func purchaseSaga(name string, move func(kind string) saga.Command[purchase]) sa
 		CancelOn: onPurchase[purchaseCancelled](), CancelRefused: move("too late"),
 		Steps: []saga.Step[purchase]{
 			{Name: "reserve", Do: move("reserve"), Undo: move("release")},
-			{Name: "review", Do: saga.Wait[purchase](), Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: onPurchase[purchaseApproved]()},
+			{Name: "review", Do: saga.Wait[purchase](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: onPurchase[purchaseApproved]()},
 			{Name: "take", Do: move("take"), Pivot: true},
 		},
 	})

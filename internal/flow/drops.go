@@ -14,7 +14,6 @@ type DropCause string
 
 // The causes of drops.
 const (
-	AnswerEarly     DropCause = "early"     // it precedes the start of its key's run
 	AnswerUnmatched DropCause = "unmatched" // its key has no run
 	AnswerStray     DropCause = "item"      // its run has no such item or child
 	EffectLeft      DropCause = "effect"    // a flow may not have undone a command, whose name stands for the type
@@ -29,7 +28,6 @@ type Stray struct {
 // The codes of the findings that drops cause.
 const (
 	CodeEffectLeft      = "saga-effect-left"
-	CodeAnswerEarly     = "saga-answer-early"
 	CodeAnswerUnmatched = "saga-answer-unmatched"
 )
 
@@ -50,12 +48,6 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 			"or sent an undo that fits several commands"
 		f.Remedy = "check whether the command has left an effect; let the flow await or undo every command before it calls Compensated, " +
 			"count only the undos that succeed, and give commands different names if their targets do not tell them apart"
-	case AnswerEarly:
-		f.Code = CodeAnswerEarly
-		noun = "answer"
-		reason = "the start event was recorded later"
-		f.Remedy = "record the start event first, let it carry what is already known, or " + earlierRemedy +
-			", which holds for the first run of a key; `daybook saga answer` delivers an answer to a running instance"
 	case AnswerStray:
 		f.Code = CodeAnswerUnmatched
 		noun = "answer"

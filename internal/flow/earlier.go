@@ -1,49 +1,48 @@
 package flow
 
 import (
-	"time"
-
-	"github.com/daybook-go/daybook/eventstore"
+	"errors"
+	"fmt"
 )
 
-// Earlier says what a run does with an answer that precedes its start event in the log.
+// Earlier says what a run does with an event that has its key, and precedes its start event in the log.
 type Earlier int
 
-// The treatments of an earlier answer. A wait can declare the last two.
+// The treatments of an earlier event. A definition can declare the last two.
 const (
-	EarlierDropped Earlier = iota // it is reported as [AnswerEarly]
-	EarlierGuessed                // it counts, and is reported as [GuessEarlierCounts]
-	EarlierIgnored
+	EarlierHeld Earlier = iota
 	EarlierCounted
+	EarlierIgnored
 )
 
-const earlierRemedy = "declare in the Wait's step whether such answers count, with Earlier: saga.CountEarlier or Earlier: saga.IgnoreEarlier"
+// EarlierRemedy is the declaration that decides about the earlier events of a key.
+const EarlierRemedy = "add .Earlier(saga.CountEarlier) to its key if that names one piece of work, " +
+	"or .Earlier(saga.IgnoreEarlier) if the key has a past, as in saga.KeyOf(f).Earlier(saga.CountEarlier)"
 
-// Awaited describes an answer of a Wait.
-type Awaited struct {
-	Step    string
-	Earlier Earlier // EarlierGuessed if the step declares nothing
-}
+// ErrEarlier marks the error of an earlier event that is held.
+var ErrEarlier = errors.New("was recorded before the start event")
 
-// Counts reports whether the run receives the answer.
-func (a Awaited) Counts() bool { return a.Earlier == EarlierGuessed || a.Earlier == EarlierCounted }
-
-// raceWindow is how long before a start event an answer may be recorded, and still be taken for a race with it.
-const raceWindow = time.Hour
-
-// Raced reports whether an event was recorded shortly before a start event.
-func Raced(earlier, start *eventstore.RecordedEvent) bool {
-	return start.RecordedAt.Sub(earlier.RecordedAt) <= raceWindow
-}
-
-// Preceding returns what the first run of a key does with an answer that precedes its start event in the log.
-//
-// Without a declaration, the order of two streams is taken for a matter of chance. Within one stream it is not: the
-// aggregate knew the answer when it decided on the start, as an account knows its last deposit when it is overdrawn.
-func (r Routing) Preceding(answer, start *eventstore.RecordedEvent) Awaited {
-	a := r.Awaited[answer.Type]
-	if a.Earlier == EarlierGuessed && (answer.ShortStream() == start.ShortStream() || !Raced(answer, start)) {
-		a.Earlier = EarlierDropped
+// EarlierError says why an earlier event of a type is held.
+func (r Routing) EarlierError(eventType string) error {
+	if r.Earlier[eventType] == EarlierCounted {
+		return fmt.Errorf("%s %w, and may be meant for an earlier run of the key: if the key has a past, declare saga.IgnoreEarlier", eventType, ErrEarlier)
 	}
-	return a
+	return fmt.Errorf("%s %w, and nothing declares whether it counts: %s", eventType, ErrEarlier, EarlierRemedy)
+}
+
+// Preceding returns what a run does with an earlier event, which has the given parts. Only the first run of a key can count
+// it, and only if all its keyed parts agree.
+func (r Routing) Preceding(parts []EventPart, firstRun bool) Earlier {
+	found, keyed := EarlierIgnored, false
+	for _, part := range parts {
+		declared, ok := r.Earlier[part.Event.Type]
+		switch {
+		case !ok:
+		case keyed && declared != found, declared == EarlierCounted && !firstRun:
+			return EarlierHeld
+		default:
+			found, keyed = declared, true
+		}
+	}
+	return found
 }

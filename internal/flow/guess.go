@@ -20,14 +20,6 @@ const effectRemedy = "return the error with bus.Refuse if the handler has had no
 
 // The guesses.
 var (
-	GuessEarlierCounts = Guess{
-		Cause:  "a wait has taken an answer that was recorded before the start event",
-		Remedy: earlierRemedy,
-	}
-	GuessRefusalReplaced = Guess{
-		Cause:  "a later answer has replaced a refusal that arrived before its step started",
-		Remedy: "if a refusal is final, let the aggregate that records the answers turn down any that follows it",
-	}
 	GuessOnlyWrite = Guess{
 		Cause:  "a step is not undone, because its handler has passed on the refusal of its only write; a call of another service before that stays in effect",
 		Remedy: effectRemedy,

@@ -12,13 +12,14 @@ import (
 
 // inputForm is the stored form of an input. Its tags must not change.
 type inputForm struct {
-	Cause  string     `msgpack:"cause,omitempty"`
-	Event  *eventForm `msgpack:"event,omitempty"`
-	ByKey  bool       `msgpack:"by_key,omitempty"`
-	Origin originForm `msgpack:"origin"`
-	Reply  *replyForm `msgpack:"reply,omitempty"`
-	Timer  string     `msgpack:"timer,omitempty"`
-	Due    time.Time  `msgpack:"due,omitempty"`
+	Cause   string     `msgpack:"cause,omitempty"`
+	Event   *eventForm `msgpack:"event,omitempty"`
+	ByKey   bool       `msgpack:"by_key,omitempty"`
+	Origin  originForm `msgpack:"origin"`
+	Reply   *replyForm `msgpack:"reply,omitempty"`
+	Timer   string     `msgpack:"timer,omitempty"`
+	Due     time.Time  `msgpack:"due,omitempty"`
+	Earlier bool       `msgpack:"earlier,omitempty"`
 }
 
 type originForm struct {
@@ -64,7 +65,7 @@ type eventForm struct {
 
 // EncodeInput returns the stored form of s. causation is the causation ID for the commands that the input will cause.
 func EncodeInput(s Input, causation string) ([]byte, error) {
-	f := inputForm{Cause: causation, ByKey: s.ByKey, Timer: s.Timer, Due: s.Due}
+	f := inputForm{Cause: causation, ByKey: s.ByKey, Timer: s.Timer, Due: s.Due, Earlier: s.Earlier}
 	if o := s.Origin; o.ID != uuid.Nil {
 		f.Origin = originForm{o.ID.String(), o.Step, string(o.Direction), o.Intent}
 	}
@@ -109,7 +110,7 @@ func DecodeInput(body []byte) (s Input, causation string, err error) {
 	if err := eventstore.Msgpack.Unmarshal(body, &f); err != nil {
 		return s, "", fmt.Errorf("saga: decode a buffered input: %w", err)
 	}
-	s = Input{ByKey: f.ByKey, Timer: f.Timer, Due: f.Due.UTC()}
+	s = Input{ByKey: f.ByKey, Timer: f.Timer, Due: f.Due.UTC(), Earlier: f.Earlier}
 	if o := f.Origin; o.ID != "" {
 		s.Origin = Origin{Step: o.Step, Direction: Direction(o.Direction), Intent: o.Intent}
 		s.Origin.ID, err = uuid.Parse(o.ID)

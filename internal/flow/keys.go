@@ -18,7 +18,7 @@ type Routing struct {
 	KeySources map[string]KeySource // by the type of the start event
 	KeepsFirst map[string]bool      // by that type too: an event whose key is taken is ignored, and not held
 	ByKey      bool                 // some events find their instance by a key
-	Awaited    map[string]Awaited   // by type, the answers of waits that have a rule for an event before the start
+	Earlier    map[string]Earlier   // by type, for all of those events
 	// DatedDeadlines is set if a step has a DeadlineAt. The time of an answer then decides whether it counts.
 	DatedDeadlines bool
 }

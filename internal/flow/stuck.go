@@ -37,10 +37,11 @@ func IsStall(reason string) bool { return reason == OutboxBlocked || reason == T
 
 // Cause identifies the input that made an instance stuck. It is zero if the instance is stuck at a step.
 type Cause struct {
-	Code  string `json:"code"`
-	Timer string `json:"timer,omitempty"`
-	State bool   `json:"state,omitempty"` // the input fails with [ErrState]
-	Steps bool   `json:"steps,omitempty"` // the definition no longer has the steps that the instance has begun
+	Code    string `json:"code"`
+	Timer   string `json:"timer,omitempty"`
+	State   bool   `json:"state,omitempty"`   // the input fails with [ErrState]
+	Steps   bool   `json:"steps,omitempty"`   // the definition no longer has the steps that the instance has begun
+	Earlier bool   `json:"earlier,omitempty"` // the input is held with [ErrEarlier]
 }
 
 // ErrState marks a stored state that this code cannot read, or might misread.
@@ -54,6 +55,9 @@ const (
 
 // Failure returns the stuck state for an input that keeps failing.
 func (c Cause) Failure(attempts int, err error, now time.Time) Stuck {
+	if c.Earlier {
+		return Stuck{Reason: DeadLetter, Text: retry.StorableText(err.Error()), Since: now, Cause: c}
+	}
 	subject := legacyInputName
 	if c.Code == TimerFailed {
 		subject = "timer " + c.Timer

@@ -61,6 +61,10 @@ func (r *inspection) adviseOnInput(p *Problem) {
 		p.Remedy = "deploy the code that wrote its state, or declare the change in StateUpcasters; it then continues by itself"
 	case cause.Steps: // the definition refuses every action
 		p.Remedy = fmt.Sprintf("deploy version %d with its original steps, and make the change under a higher Version; it then continues by itself", r.row.version)
+	case cause.Earlier && r.ended():
+		p.Remedy = "deploy a definition that declares whether the event counts; it then continues by itself"
+	case cause.Earlier:
+		r.advise(p, "retry if the event is meant for this run, which then receives it; otherwise skip it", offered{"retry", ""}, offered{"skip", ""})
 	case r.ended():
 		p.Remedy = buffered + ", and the saga's code fails on the first: deploy a fix; it then continues by itself"
 	case r.row.firstInput == store.InputTimer: // a timer cannot be skipped

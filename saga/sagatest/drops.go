@@ -6,21 +6,11 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// FailOnDrops makes the scenario fail if the saga drops an answer that precedes its start, or one for an item that it
-// does not run. By default it only logs them, because a saga may drop events on purpose.
+// FailOnDrops makes the scenario fail if the saga drops an answer for an item that it does not run. By default it only
+// logs that, because an event may concern no item.
 func (s *Scenario) FailOnDrops() *Scenario {
 	s.failOnDrops = true
 	return s
-}
-
-func (s *Scenario) reportDrop(method string, cause flow.DropCause, in flow.Input) {
-	s.t.Helper()
-	f := cause.Finding(s.def.Name(), 1, in.Event.Type)
-	const format = "%s: %s: %s\n  started by: %T%+[4]v\n  dropped:    %T%+[5]v"
-	if s.failOnDrops {
-		s.fatalf(format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
-	}
-	s.t.Logf("sagatest: "+format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
 }
 
 func (s *Scenario) reportStray(method string, stray flow.Stray) {
@@ -32,11 +22,11 @@ func (s *Scenario) reportStray(method string, stray flow.Stray) {
 	s.t.Logf("sagatest: %s: %s: %s", method, f.Cause, f.Remedy)
 }
 
-// keepPreceding keeps an event that is delivered before the first start. Only the answer of a Wait can count.
+// keepPreceding keeps an event that is delivered before the first start.
 func (s *Scenario) keepPreceding(method string, e routedEvent) {
 	s.t.Helper()
 	const format = "%s: %T is not a start event, and no instance has started: deliver a start event first"
-	if _, awaited := s.parts.Routing.Awaited[e.Event.Type]; len(e.keys) == 0 || !awaited {
+	if len(e.keys) == 0 {
 		s.fatalf(format, method, e.Payload)
 	}
 	s.preceding = append(s.preceding, e)
@@ -47,24 +37,32 @@ func (s *Scenario) keepPreceding(method string, e routedEvent) {
 	})
 }
 
-// deliverPreceding passes the kept events to the instance that has just started, as a manager does.
+// deliverPreceding passes the kept events to the run that has just started, as a manager does. It fails the test for an
+// event that a manager would hold.
 func (s *Scenario) deliverPreceding(method string) {
 	s.t.Helper()
 	for _, e := range s.preceding {
 		e.Now = s.now
 		e.ByKey = true
-		switch answer := s.parts.Routing.Preceding(e.Event, s.startEvent); {
+		switch earlier := s.parts.Routing.Preceding([]flow.EventPart{{Event: e.Event}}, s.instance.Run == 1); {
 		case !slices.Contains(e.keys, s.instance.Key):
 			s.fatalf("%s: %T has key %q, want %q: correct the event, or set its stream with In", method, e.Payload, e.keys[0], s.instance.Key)
-		case answer.Earlier == flow.EarlierGuessed:
-			s.logGuesses(method, []flow.GuessAt{{Guess: flow.GuessEarlierCounts, Step: answer.Step}})
+		case earlier == flow.EarlierCounted:
 			s.react(method, e.Input)
-		case answer.Earlier == flow.EarlierCounted:
-			s.react(method, e.Input)
-		case answer.Earlier == flow.EarlierDropped:
-			s.reportDrop(method, flow.AnswerEarly, e.Input)
+		case earlier == flow.EarlierHeld && s.instance.State != flow.Completed:
+			s.fatalf("%s: an App would make the instance stuck: %v", method, s.parts.Routing.EarlierError(e.Event.Type))
 		}
 	}
 	s.preceding = nil
 	s.fireElapsed(method)
+}
+
+// reactByKey passes a keyed event to the instance. If that has ended and does nothing, the event precedes the next run.
+func (s *Scenario) reactByKey(method string, e routedEvent, caused bool) {
+	s.t.Helper()
+	ended, sent := s.instance.HasEnded(), len(s.commandsByID)
+	s.react(method, e.Input)
+	if ended && !caused && len(s.commandsByID) == sent {
+		s.afterEnd = append(s.afterEnd, e)
+	}
 }

@@ -18,7 +18,7 @@ func askLater(to string, options ...saga.AfterOption) saga.Definition {
 }
 
 func awaitSeen(p *saga.Process[talk]) {
-	p.Steps = []saga.Step[talk]{{Name: "seen", Do: saga.Wait[talk](), Succeeded: p.Steps[1].Succeeded, Deadline: time.Hour, NothingToUndo: "only waits"}}
+	p.Steps = []saga.Step[talk]{{Name: "seen", Do: saga.Wait[talk](), Earlier: saga.CountEarlier, Succeeded: p.Steps[1].Succeeded, Deadline: time.Hour, NothingToUndo: "only waits"}}
 }
 
 func TestFailOnDrops(t *testing.T) {
@@ -45,13 +45,11 @@ func TestFailOnDrops(t *testing.T) {
 			s.Given(given{"a"}).After(time.Minute).ThenNothing().After(time.Minute).ThenSends(ask{"a"})
 		}, ""},
 		"key of another event": {askLater("ada", saga.KeyedBy(seenKey)), func(scenario) {}, "KeyedBy has a key of sagatest_test.seen"},
-		"answer in another stream": {waits, func(s scenario) {
-			s.In("eye-7").Given(seen{"1"}).After(time.Hour).In("talk-1").When(asked{}).ThenCompleted()
-		}, ""},
 		"old answer": {waits, func(s scenario) {
-			s.In("eye-7").Given(seen{"1"}).After(time.Hour + time.Second).In("talk-1").When(asked{})
-		}, "the start event was recorded later"},
-		"answer in the same stream": {waits, func(s scenario) { s.Given(seen{"1"}, asked{}) }, "the start event was recorded later"},
+			s.In("eye-7").Given(seen{"1"}).After(5 * time.Hour).In("talk-1").When(asked{}).ThenCompleted()
+		}, ""},
+		"answer in the same stream": {waits, func(s scenario) { s.Given(seen{"1"}, asked{}).ThenCompleted() }, ""},
+		"answer between two runs":   {waits, func(s scenario) { s.Given(asked{}, seen{"1"}, seen{"1"}, asked{}) }, "meant for an earlier run"},
 		"answer without a start":    {waits, func(s scenario) { s.Given(seen{"1"}) }, "no instance has started"},
 	} {
 		got := failureOutput(t, c.def, func(s scenario) { c.run(s.FailOnDrops()) })
@@ -68,29 +66,20 @@ type loggingTB struct {
 
 func (l *loggingTB) Logf(format string, args ...any) { l.log += fmt.Sprintf(format, args...) }
 
-func TestEarlierAnswersAreDeclaredOrLogged(t *testing.T) {
+func TestEarlierAnswersCountOnlyAsDeclared(t *testing.T) {
 	t.Parallel()
-	start := func(earlier saga.EarlierAnswers, age time.Duration) (*sagatest.Scenario, string) {
-		tb := &loggingTB{TB: t}
-		s := sagatest.For(tb, defineTalk(func(p *saga.Process[talk]) {
-			awaitSeen(p)
-			p.Steps[0].Earlier = earlier
-		})).FailOnDrops()
-		s.In("eye-7").Given(seen{"1"}).After(age).In("talk-1").Given(asked{})
-		return s, tb.log
+	remind := func(earlier saga.EarlierAnswers) saga.Definition {
+		when := saga.When(func(saga.Event[given]) (string, ask) { return "1", ask{} })
+		return saga.After("later", time.Minute, eventsConsumer, when, saga.Unless(seenKey.Earlier(earlier)))
 	}
-	s, log := start(0, time.Minute)
-	s.ThenCompleted()
-	for _, want := range []string{`saga "talk", key "1"`, "saga.CountEarlier", "saga.IgnoreEarlier"} {
-		if !strings.Contains(log, want) {
-			t.Errorf("got the log %q, want %q", log, want)
+	sagatest.For(t, remind(saga.CountEarlier)).Given(seen{"1"}, given{}).ThenCompleted()
+	sagatest.For(t, remind(saga.IgnoreEarlier)).Given(seen{"1"}, given{}).After(time.Minute).ThenSends(ask{})
+	wantOutput(t, "undeclared", failureOutput(t, remind(0), func(s scenario) { s.Given(seen{"1"}, given{}) }), "stuck", ".Earlier(saga.CountEarlier)")
+	wantOutput(t, "invalid", failureOutput(t, remind(7), func(scenario) {}), "has Earlier(7)")
+	for earlier, want := range map[saga.EarlierAnswers]bool{0: true, saga.IgnoreEarlier: false} {
+		parts, err := remind(earlier).Parts()
+		if asked := strings.Contains(fmt.Sprint(parts.Questions), "preceded the start event"); err != nil || asked != want {
+			t.Errorf("Earlier(%d): got the questions %+v and %v", earlier, parts.Questions, err)
 		}
-	}
-	s, counted := start(saga.CountEarlier, 5*time.Hour)
-	s.ThenCompleted()
-	s, ignored := start(saga.IgnoreEarlier, time.Minute)
-	s.ThenAwaits("seen")
-	if counted+ignored != "" {
-		t.Errorf("declared waits have logged %q and %q", counted, ignored)
 	}
 }

@@ -56,10 +56,14 @@ func (s *Scenario) deliverEvent(method string, event any, findCause causeFinder)
 	}
 	switch {
 	case starts && (s.instance.HasEnded() || s.delayedCommandHasEvent()):
+		s.preceding, s.afterEnd = s.afterEnd, nil
 		s.begin(method, key, in)
+		s.deliverPreceding(method)
 	case byCause:
-	case starts, e.ByKey:
+	case starts:
 		s.react(method, e.Input)
+	case e.ByKey:
+		s.reactByKey(method, e, cause != nil)
 	case e.starts && s.instance.HasEnded() && s.parts.Routing.OnlyEventIDs():
 		s.begin(method, e.startKey, in)
 	case e.starts:

@@ -36,13 +36,13 @@ type Scenario struct {
 	timers       map[string]time.Time // due times by timer name
 	timerActions map[string]string    // by timer name, a description of its effect
 
-	startEvent   *eventstore.RecordedEvent // of the instance
-	startPayload any
-	preceding    []routedEvent // the answers that were delivered before the first start
-	elapsed      []string      // the new timers whose time may have passed
-	held         []heldEvent   // in order of arrival
-	failOnDrops  bool
-	guessed      []flow.GuessAt // those that were logged
+	startEvent  *eventstore.RecordedEvent // of the instance
+	preceding   []routedEvent             // the answers that were delivered before the first start
+	afterEnd    []routedEvent             // the answers that the run has ignored since its end
+	elapsed     []string                  // the new timers whose time may have passed
+	held        []heldEvent               // in order of arrival
+	failOnDrops bool
+	guessed     []flow.GuessAt // those that were logged
 
 	unchecked    []flow.Command // sent, and not yet checked by a Then method
 	commandsByID map[uuid.UUID]*sentCommand
@@ -199,7 +199,6 @@ func (s *Scenario) begin(method, key string, in flow.Input) {
 		s.fatalf("%s: %T starts a new run, but the last was reopened and still has timers (%s): a scenario follows only one run, so finish that first",
 			method, in.Payload, s.timerNames())
 	}
-	s.startPayload = in.Payload
 	s.startEvent = in.Event
 	s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
 		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, s.ownPayload(in))

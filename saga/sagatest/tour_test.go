@@ -96,7 +96,7 @@ func (a *agency) tour() saga.Process[tour] {
 			},
 			{Name: "insure", Each: tour.items, Do: a.call("insure"), Undo: a.call("uninsure")},
 			{
-				Name: "deposit", Do: saga.Wait[tour](), Undo: a.call("return deposit"), Deadline: 48 * time.Hour,
+				Name: "deposit", Do: saga.Wait[tour](), Earlier: saga.CountEarlier, Undo: a.call("return deposit"), Deadline: 48 * time.Hour,
 				Succeeded: answers{saga.OnKey(ofStream[deposited](), keep[deposited])},
 			},
 			{Name: "grace", Do: saga.Until(tour.issueAt)},

@@ -25,10 +25,10 @@ const _ uint = saga.MaxItems - order.MaxLines
 
 // The saga's key is the order ID. These keys find it in events that no command of the saga causes.
 var (
-	paid      = saga.KeyOf(func(e saga.Event[payment.Taken]) string { return e.Payload.Order })
+	paid      = saga.KeyOf(func(e saga.Event[payment.Taken]) string { return e.Payload.Order }).Earlier(saga.CountEarlier)
 	approved  = byStream[order.Approved]()
 	rejected  = byStream[order.Rejected]()
-	withdrawn = byStream[order.CancellationRequested]()
+	withdrawn = byStream[order.CancellationRequested]().Earlier(saga.CountEarlier)
 )
 
 func byStream[E any]() saga.Key[E] {

@@ -48,7 +48,7 @@ type Subscription struct {
 // region definition
 
 func subscriptionFlow(billing Billing) saga.Definition {
-	byStream := saga.KeyOf(func(e saga.Event[Unsubscribed]) string { return e.Stream.ID })
+	byStream := saga.KeyOf(func(e saga.Event[Unsubscribed]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier)
 	return saga.Define(saga.Flow[Subscription]{
 		Name: "subscription", Version: 1, Events: SubscriptionEvents,
 		Start: saga.StartOn(newSubscription),

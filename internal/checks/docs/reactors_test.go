@@ -38,7 +38,7 @@ var Itinerary = saga.NewReactor("itinerary", travelEvents,
 
 var CancelUnpaid = saga.After("cancel-unpaid", 24*time.Hour, travelEvents,
 	saga.When(func(e saga.Event[TripPlanned]) (string, CancelTrip) { return e.Stream.ID, CancelTrip{} }),
-	saga.Unless(saga.KeyOf(func(e saga.Event[Paid]) string { return e.Payload.Trip })))
+	saga.Unless(saga.KeyOf(func(e saga.Event[Paid]) string { return e.Payload.Trip }).Earlier(saga.CountEarlier)))
 
 // endregion
 

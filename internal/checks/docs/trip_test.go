@@ -125,7 +125,7 @@ func (t Trip) charge() (string, Charge) { return t.ID, Charge{t.ID} }
 func TestStepWaitsForAWebhook(t *testing.T) {
 	t.Parallel()
 	// region webhook
-	trip := saga.KeyOf(func(e saga.Event[Paid]) string { return e.Payload.Trip })
+	trip := saga.KeyOf(func(e saga.Event[Paid]) string { return e.Payload.Trip }).Earlier(saga.CountEarlier)
 	pay := saga.Step[Trip]{
 		Name: "pay", Do: saga.Send(Trip.charge), Pivot: true,
 		Succeeded: []saga.Answer[Trip]{saga.OnKey(trip, func(t Trip, _ saga.Event[Paid]) Trip { return t })},

@@ -61,7 +61,7 @@ func sawEvent[E any](e errand, event saga.Event[E]) errand {
 }
 
 func errandKey[E any]() saga.Key[E] {
-	return saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID })
+	return saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier)
 }
 
 func onErrand[E any]() errandAnswers { return errandAnswers{saga.OnKey(errandKey[E](), sawEvent[E])} }
@@ -176,7 +176,7 @@ func (g *workGate) processes() []saga.Definition {
 			OnItemRefusal: func(e errand, item, code string) errand { return e.saw("refusal", item, code) },
 		},
 		{
-			Name: "review", If: func(e errand) bool { return e.Review }, Do: saga.Wait[errand](), Deadline: 2 * time.Hour, NothingToUndo: "only waits",
+			Name: "review", If: func(e errand) bool { return e.Review }, Do: saga.Wait[errand](), Earlier: saga.IgnoreEarlier, Deadline: 2 * time.Hour, NothingToUndo: "only waits",
 			Succeeded: onErrand[errandApproved](), Refused: onErrand[errandRejected](),
 		},
 		{Name: "ship", Do: callWithResult, Pivot: true},
@@ -185,9 +185,9 @@ func (g *workGate) processes() []saga.Definition {
 	paused := process("paused", errandSteps{
 		{Name: "label", Each: items, Do: callWithResult, Undo: call},
 		{Name: "grace", Do: saga.Until(func(e errand) time.Time { return e.Began.Add(90 * time.Minute) })},
-		{Name: "transfer", Do: saga.Wait[errand](), Undo: sendWork("transfer", ".undo"), Deadline: time.Hour, Succeeded: onErrand[errandApproved]()},
+		{Name: "transfer", Do: saga.Wait[errand](), Earlier: saga.IgnoreEarlier, Undo: sendWork("transfer", ".undo"), Deadline: time.Hour, Succeeded: onErrand[errandApproved]()},
 		{Name: "pivot", Do: sendWork("pivot", ""), Pivot: true},
-		{Name: "receipt", Do: saga.Wait[errand](), Deadline: time.Hour, Succeeded: onErrand[errandRejected]()},
+		{Name: "receipt", Do: saga.Wait[errand](), Earlier: saga.IgnoreEarlier, Deadline: time.Hour, Succeeded: onErrand[errandRejected]()},
 	})
 	paused.CancelRefused = call
 	return []saga.Definition{saga.Define(grouped), saga.Define(basket), saga.Define(paused)}

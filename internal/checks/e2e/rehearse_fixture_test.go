@@ -92,7 +92,7 @@ func reviewSaga[S any](version int, step string) saga.Definition {
 			return state
 		}),
 		Steps: []saga.Step[S]{{
-			Name: step, Do: saga.Wait[S](), Deadline: time.Hour, NothingToUndo: "only waits",
+			Name: step, Do: saga.Wait[S](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits",
 			Succeeded: []saga.Answer[S]{saga.OnKey(
 				saga.KeyOf(func(e saga.Event[tillApproved]) string { return e.Stream.ID }),
 				func(s S, _ saga.Event[tillApproved]) S { return s })},

@@ -96,7 +96,7 @@ func (r permitRelease) sagas() []saga.Definition {
 			CancelRefused: saga.Send(func(permitState) (string, permitRemind) { return "clerk", permitRemind{} }),
 			CancelOn:      []saga.Answer[permitState]{permitAnswer[permitWithdrawn](r.cancel)},
 			Steps: []saga.Step[permitState]{
-				{Name: "decide", Do: saga.Wait[permitState](), Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: answers},
+				{Name: "decide", Do: saga.Wait[permitState](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: answers},
 			},
 		}),
 		saga.Define(saga.Flow[permitState]{Name: "flow", Version: 1, Events: events, Start: start, Reactions: reactions}),

@@ -176,7 +176,7 @@ func TestChangedKindOfStepIsAFinding(t *testing.T) {
 	single := step{Name: "pick", Do: call, NothingToUndo: "test"}
 	each := step{Name: "pick", Each: func(state) []string { return []string{"a", "b"} }, Do: call, NothingToUndo: "test"}
 	pause := step{Name: "rest", Do: saga.Until(func(state) time.Time { return time.Now().Add(72 * time.Hour) })}
-	wait := step{Name: "rest", Do: saga.Wait[state](), Deadline: time.Hour, NothingToUndo: "test", Succeeded: []saga.Answer[state]{saga.OnKey(
+	wait := step{Name: "rest", Do: saga.Wait[state](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "test", Succeeded: []saga.Answer[state]{saga.OnKey(
 		saga.KeyOf(func(e saga.Event[apptest.Shipped]) string { return e.Stream.ID }), func(s state, _ saga.Event[apptest.Shipped]) state { return s })}}
 	with := func(steps ...step) registration {
 		return apptest.WithSagas(saga.Define(saga.Process[state]{

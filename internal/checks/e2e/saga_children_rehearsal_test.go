@@ -39,7 +39,7 @@ type tenderRelease struct {
 
 func tenderWait[S, E any](name string, key saga.Key[E]) saga.Step[S] {
 	answer := saga.OnKey(key, func(s S, _ saga.Event[E]) S { return s })
-	return saga.Step[S]{Name: name, Do: saga.Wait[S](), Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: []saga.Answer[S]{answer}}
+	return saga.Step[S]{Name: name, Do: saga.Wait[S](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: []saga.Answer[S]{answer}}
 }
 
 func (r tenderRelease) app(t *testing.T, pool *pgxpool.Pool) *daybook.App {

@@ -34,7 +34,7 @@ func awaitPayment(name string, version int, start saga.Start[prepaid], key func(
 	return saga.Define(saga.Process[prepaid]{
 		Name: name, Version: version, Events: apptest.Events, Start: start,
 		Steps: []saga.Step[prepaid]{{
-			Name: "payment", Do: saga.Wait[prepaid](), Deadline: 1000 * time.Hour,
+			Name: "payment", Do: saga.Wait[prepaid](), Earlier: saga.CountEarlier, Deadline: 1000 * time.Hour,
 			Succeeded: []saga.Answer[prepaid]{saga.OnKey(saga.KeyOf(key), func(s prepaid, _ saga.Event[apptest.Paid]) prepaid { return s })},
 			Undo:      saga.Send(func(s prepaid) (string, apptest.Ship) { return "refund-" + s.Order, apptest.Ship{} }),
 		}},
@@ -127,7 +127,7 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 			remind("remind", "ann"), remind("no-target", ""),
 			flow("flow", saga.React(idle)),
 			flow("collects", saga.ReactKey(saga.KeyOf(func(e saga.Event[apptest.Placed]) string { return e.Stream.ID }), idle)),
-			flow("ends", saga.ReactKey(saga.KeyOf(paidFor), func(s prepaid, _ saga.Event[apptest.Paid], fx *saga.Effects) prepaid {
+			flow("ends", saga.ReactKey(saga.KeyOf(paidFor).Earlier(saga.IgnoreEarlier), func(s prepaid, _ saga.Event[apptest.Paid], fx *saga.Effects) prepaid {
 				fx.Complete()
 				return s
 			})),
@@ -146,7 +146,7 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	_, err = operator.Resume(ctx, admin.Of("paused", "1"), false)
 	livetest.Check(t, err)
 	app.Settle(t)
-	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 2", "ends early 1")
+	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 2")
 	wantColumn(t, app.Pool, "SELECT saga || ' ' || count(*) FROM daybook.sagas WHERE kind = 'held' GROUP BY saga ORDER BY saga",
 		"ends 1", "flow 2", "no-target 3", "paused 2", "remind 2")
 	wantColumn(t, app.Pool, "SELECT saga FROM daybook.saga_history WHERE text = 'order.paid, after the instance had ended'", "ends")
@@ -169,7 +169,7 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	}
 }
 
-func TestAnswerBeforeItsStartCountsOrIsReported(t *testing.T) {
+func TestAnswerBeforeItsStartCountsOrIsHeld(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	ctx := t.Context()
@@ -193,7 +193,7 @@ func TestAnswerBeforeItsStartCountsOrIsReported(t *testing.T) {
 	stop()
 
 	app, stop = runSagaRelease(t, pool, cfg, prepay)
-	for _, id := range []string{"old", "stored", "same", "again"} {
+	for _, id := range []string{"old", "stored", "same"} {
 		sendEach(t, ctx, app, id, place)
 	}
 	write := func(id string, event any) eventstore.Write {
@@ -204,19 +204,16 @@ func TestAnswerBeforeItsStartCountsOrIsReported(t *testing.T) {
 	_, err = app.Store().Append(ctx, write("for-one-batch", apptest.Paid{}), write("one-batch", apptest.Placed{Cents: 5}))
 	livetest.Check(t, err)
 	livetest.Check(t, apptest.WaitIdle(t, app))
+	sendEach(t, ctx, app, "again", place)
+	livetest.Until(t, pool, "the second run holds the payment", "SELECT EXISTS (SELECT FROM daybook.sagas WHERE run = 2 AND stuck_text LIKE '%an earlier run%')")
 	stop()
-	wantColumn(t, pool, runStatesSQL, "again completed", "again running", "old running", "one-batch completed", "same running", "stored completed")
-	wantColumn(t, pool, dropCountsSQL, "prepay early 3")
-	wantColumn(t, pool, "SELECT key FROM daybook.saga_history WHERE text LIKE '%before the start event' ORDER BY 1", "again", "old", "same")
-	wantColumn(t, pool, "SELECT key FROM daybook.saga_inputs", "never")
-	if text := log.String(); !strings.Contains(text, "1 answer (order.paid)") || !strings.Contains(text, "key=same") {
-		t.Errorf("the log does not name the type and the instance:\n%s", text)
-	}
+	wantColumn(t, pool, runStatesSQL, "again completed", "again running", "old completed", "one-batch completed", "same completed", "stored completed")
+	wantColumn(t, pool, "SELECT key FROM daybook.saga_inputs ORDER BY run", "never", "again")
 
 	hours.Store(27)
 	runSagaRelease(t, pool, cfg, prepay) // a manager cleans up when it starts
-	livetest.Until(t, pool, "the answer has expired", "SELECT count(*) = 0 FROM daybook.saga_inputs")
-	wantColumn(t, pool, dropCountsSQL, "prepay early 3", "prepay unmatched 1")
+	livetest.Until(t, pool, "the answer has expired", "SELECT count(*) = 0 FROM daybook.saga_inputs WHERE run = 0")
+	wantColumn(t, pool, dropCountsSQL, "prepay unmatched 1")
 }
 
 func redrivePrepay(t *testing.T, pool *pgxpool.Pool) {

@@ -66,7 +66,7 @@ func TestWaitsAndPausesOutlastDeadLetters(t *testing.T) {
 			Name: "held", Version: 1, Events: heldEvents, Start: saga.StartOn(func(e saga.Event[heldPlaced]) state { return state(e.Payload) }),
 			CancelOn: heldAnswer[heldCancelled](fail), CancelRefused: call,
 			Steps: []saga.Step[state]{
-				{Name: "review", Do: saga.Wait[state](), Succeeded: heldAnswer[heldApproved](fail), Deadline: time.Hour, NothingToUndo: "only waits"},
+				{Name: "review", Do: saga.Wait[state](), Earlier: saga.CountEarlier, Succeeded: heldAnswer[heldApproved](fail), Deadline: time.Hour, NothingToUndo: "only waits"},
 				{Name: "grace", Do: saga.Until(func(state) time.Time { return pastStart.Add(2 * time.Hour) })},
 				{Name: "ship", Do: call, Pivot: true},
 				{Name: "mail", Do: call, If: afterReply},

@@ -20,7 +20,7 @@ func TestStartReportsAChangedOptional(t *testing.T) {
 		Name: "checkout", Version: 1, Events: apptest.Events,
 		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} }),
 		Steps: []saga.Step[state]{{
-			Name: "tip", Do: saga.Wait[state](), Deadline: time.Hour, NothingToUndo: "only waits",
+			Name: "tip", Do: saga.Wait[state](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits",
 			Succeeded: []saga.Answer[state]{saga.OnKey(byOrder, func(s state, _ saga.Event[apptest.Paid]) state { return s })},
 		}},
 	}

@@ -82,7 +82,7 @@ func trackedProcess() saga.Definition {
 		CancelOn: trackedAnswer[trackedCancelled](), CancelRefused: succeed,
 		Steps: []saga.Step[trackedOrder]{
 			{Name: "reserve", Each: func(o trackedOrder) []string { return o.SKUs }, Do: reserve, Undo: succeed},
-			{Name: "review", Do: saga.Wait[trackedOrder](), Succeeded: trackedAnswer[trackedApproved](), Deadline: 2 * oneDay, NothingToUndo: "only waits"},
+			{Name: "review", Do: saga.Wait[trackedOrder](), Earlier: saga.CountEarlier, Succeeded: trackedAnswer[trackedApproved](), Deadline: 2 * oneDay, NothingToUndo: "only waits"},
 			{Name: "grace", Do: saga.Until(func(o trackedOrder) time.Time { return o.ShipAfter })},
 			{Name: "pack", Together: []saga.Step[trackedOrder]{{Name: "box", Do: succeed, Undo: succeed}, {Name: "wrap", If: never, Do: succeed, Undo: succeed}}},
 			{Name: "ship", Do: ship, Pivot: true},

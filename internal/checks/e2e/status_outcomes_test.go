@@ -49,7 +49,7 @@ func TestStatusWarnsOfASagaThatHasStoppedCompleting(t *testing.T) {
 			}, nil),
 		}, {
 			Name: "webhook", If: func(o order) bool { return strings.HasPrefix(o.ID, "unanswered") },
-			Do: saga.Wait[order](), Deadline: 50 * time.Millisecond, NothingToUndo: "only waits",
+			Do: saga.Wait[order](), Earlier: saga.CountEarlier, Deadline: 50 * time.Millisecond, NothingToUndo: "only waits",
 			Succeeded: []saga.Answer[order]{saga.OnKey(byOrder, func(o order, _ saga.Event[apptest.Paid]) order { return o })},
 		}},
 	}))))

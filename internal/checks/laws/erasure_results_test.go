@@ -136,7 +136,7 @@ func TestDeletedKeyOfASagaLeavesTheStatistics(t *testing.T) {
 			Name: "case", Version: 1, Events: events,
 			Start: saga.StartOn(func(saga.Event[opened]) struct{} { return struct{}{} }),
 			Steps: []saga.Step[struct{}]{{
-				Name: "join", Do: saga.Wait[struct{}](), Deadline: time.Hour, NothingToUndo: "only waits",
+				Name: "join", Do: saga.Wait[struct{}](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits",
 				Succeeded: []saga.Answer[struct{}]{saga.OnKey(byNote, func(s struct{}, _ saga.Event[erasureJoined]) struct{} { return s })},
 			}},
 		}))

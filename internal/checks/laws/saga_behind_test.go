@@ -106,7 +106,7 @@ func TestSagaAnswerAfterDeadlineAtIsLate(t *testing.T) {
 	expiry := func(o sagaOffered) time.Time { return o.ExpiresAt }
 	accepted := []saga.Answer[sagaOffered]{saga.OnKey(saga.KeyOf(func(e saga.Event[sagaAccepted]) string { return e.Payload.Key }),
 		func(o sagaOffered, _ saga.Event[sagaAccepted]) sagaOffered { return o })}
-	wait := saga.Step[sagaOffered]{Name: "accept", Do: saga.Wait[sagaOffered](), Succeeded: accepted, NothingToUndo: "only waits"}
+	wait := saga.Step[sagaOffered]{Name: "accept", Do: saga.Wait[sagaOffered](), Earlier: saga.CountEarlier, Succeeded: accepted, NothingToUndo: "only waits"}
 	dated, timed := wait, wait
 	dated.DeadlineAt, timed.Deadline = expiry, time.Hour
 	ask := saga.Step[sagaOffered]{

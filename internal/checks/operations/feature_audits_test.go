@@ -9,7 +9,7 @@ import (
 
 // acceptedFindings are the risks that the shop takes on purpose. Any other fails a start or an erasure.
 var acceptedFindings = []string{
-	"saga-answer-early:pickup",
+
 	"saga-answer-unmatched", // an export has no instances
 	"commits-lost",          // a restore starts a new epoch
 	"tag-omitted:note:account.carried", "tenants-share-table:statements", "tenant-reads-unconfined",

@@ -34,7 +34,7 @@ var (
 		Name: "pickup", Version: 1, Events: parcelEvents,
 		Start: saga.StartOn(func(saga.Event[Announced]) Collected { return Collected{Person: "bob"} }).KeepFirst(),
 		Steps: []saga.Step[Collected]{{
-			Name: "collection", Do: saga.Wait[Collected](), Deadline: time.Hour, NothingToUndo: "only waits",
+			Name: "collection", Do: saga.Wait[Collected](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits",
 			Succeeded: []saga.Answer[Collected]{saga.OnKey(
 				saga.KeyOf(func(e saga.Event[Collected]) string { return e.Payload.Parcel }),
 				func(_ Collected, e saga.Event[Collected]) Collected { return e.Payload })},

@@ -157,7 +157,7 @@ func checkout(s *shop) saga.Definition {
 				Undo: saga.Send(func(o state) (string, Cancel) { return o.ID, Cancel{} }),
 			},
 			{
-				Name: "payment", Do: saga.Wait[state](), Deadline: paymentPeriod, NothingToUndo: "only waits",
+				Name: "payment", Do: saga.Wait[state](), Earlier: saga.CountEarlier, Deadline: paymentPeriod, NothingToUndo: "only waits",
 				Succeeded: []saga.Answer[state]{saga.OnKey(paidOrder, func(o state, _ saga.Event[Paid]) state { return o })},
 			},
 			{Name: "rest", Do: saga.Until(func(o state) time.Time { return midnight.Add(o.ShipAfter) })},

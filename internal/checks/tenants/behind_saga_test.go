@@ -32,7 +32,7 @@ func TestTimersWaitForTheirTenantsBacklog(t *testing.T) {
 			return behindBooking{e.Stream.ID}
 		}),
 		Steps: []saga.Step[behindBooking]{{
-			Name: "confirm", Do: saga.Wait[behindBooking](), Deadline: time.Hour, NothingToUndo: "it only waits",
+			Name: "confirm", Do: saga.Wait[behindBooking](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "it only waits",
 			Succeeded: []saga.Answer[behindBooking]{saga.OnKey(byID, func(b behindBooking, _ saga.Event[sagasConfirmed]) behindBooking { return b })},
 		}},
 	})

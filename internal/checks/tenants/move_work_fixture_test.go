@@ -126,8 +126,8 @@ func (w *tripWorld) register(app *daybook.App) {
 					Do:   call("charge", func(_ tripState, in saga.Invocation) string { return in.Key }),
 					Undo: call("refund", func(s tripState, in saga.Invocation) string { return in.Undoes + " " + s.Email }),
 				},
-				{Name: "confirm", Do: saga.Wait[tripState](), Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: []saga.Answer[tripState]{confirmed}},
-				{Name: "start", Do: saga.Wait[tripState](), Deadline: time.Millisecond, NothingToUndo: "only waits", Succeeded: []saga.Answer[tripState]{
+				{Name: "confirm", Do: saga.Wait[tripState](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: []saga.Answer[tripState]{confirmed}},
+				{Name: "start", Do: saga.Wait[tripState](), Earlier: saga.CountEarlier, Deadline: time.Millisecond, NothingToUndo: "only waits", Succeeded: []saga.Answer[tripState]{
 					saga.OnKey(saga.KeyOf(func(saga.Event[tripBooked]) string { return "" }), func(s tripState, _ saga.Event[tripBooked]) tripState { return s }),
 				}},
 			},

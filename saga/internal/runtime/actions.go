@@ -97,6 +97,8 @@ func (a *action) execute(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (refusal,
 		return errors.New("it is paused: resume it first"), nil
 	case inst.Buffered > 0 && !inst.inputFails():
 		return errors.New("its buffered inputs have not been processed yet: try again in a moment"), nil
+	case inst.Buffered > 0 && name == flow.ActionRetry && inst.Header.Stuck.Cause.Earlier:
+		return a.countEarlier(ctx, tx, b)
 	case inst.Buffered > 0 && name == flow.ActionRetry:
 		a.Store.Annotate(b, inst.Row, a.entry("retry: the failing buffered input is processed again"))
 		return nil, nil
@@ -240,7 +242,9 @@ func (a *action) skipInput(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (refusa
 		entry.Text = "timer " + in.Timer
 	}
 	entry.Kind = "ignored"
-	entry.Text += " was skipped because processing it failed"
+	if entry.Text += " was skipped"; !in.Earlier {
+		entry.Text += " because processing it failed"
+	}
 	inst.history = append(inst.history, entry)
 	a.markChanged(inst, 0)
 	return nil, a.writeWithout(ctx, tx, b, inst, first)

@@ -64,7 +64,7 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 		}
 		matched := p.hasInstance(routed)
 		isPersonal := p.isPersonalKey(routed, key)
-		if !p.reordered && (isPersonal || !p.answersMayPrecede() || matched && !p.doubtsLateEvents()) {
+		if !p.reordered && (isPersonal || !p.answersMayPrecede() || matched && p.routing.Earlier[routed.event.Type] == flow.EarlierIgnored) {
 			if !matched {
 				p.dropUnmatched(key, isPersonal, routed.event)
 			}
@@ -173,7 +173,7 @@ func (p *eventPlan) offerEarly(ctx context.Context, run startedRun, events []sto
 // the event and marks the instance as stuck, so that an operator can skip it without discarding the start event.
 func (p *eventPlan) applyEarly(ctx context.Context, inst *instance, stored store.Input, index int, seen map[store.Delivery]bool) error {
 	active, sent := !inst.ended(), len(p.sends)
-	if p.bufferEarly {
+	if p.bufferEarly || len(inst.buffer) > 0 {
 		stored.Kind = store.InputEvent
 		inst.buffer = append(inst.buffer, stored)
 		p.counts[Held]++

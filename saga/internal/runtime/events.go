@@ -360,7 +360,7 @@ func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, i
 		return err
 	}
 	delivered[p.latest[rt.startKey]] = true
-	p.early.started = append(p.early.started, startedRun{p.latest[rt.startKey], routed.event, last == nil})
+	p.early.started = append(p.early.started, startedRun{p.latest[rt.startKey], last == nil})
 	return nil
 }
 

@@ -90,7 +90,7 @@ func (a *action) startHeld(ctx context.Context, tx pgx.Tx, b *pgx.Batch, rt *rou
 	}
 	a.inst = a.latest[key]
 	a.inst.history = append(a.inst.history, a.entry("retry: its start event was held"))
-	if err := p.offerStored(ctx, tx, startedRun{a.inst, e, last == nil}, 0, map[store.Delivery]bool{}); err != nil {
+	if err := p.offerStored(ctx, tx, startedRun{a.inst, last == nil}, 0, map[store.Delivery]bool{}); err != nil {
 		return nil, reactionError{err}
 	}
 	p.saveEarly(b)

@@ -242,6 +242,9 @@ func (t *txn) applyOnce(ctx context.Context, inst *instance, in input, seen map[
 			return nil
 		}
 		seen[inst.Delivery(e.ID)] = true
+		if in.Earlier {
+			return t.applyEarlier(ctx, inst, in)
+		}
 		return t.applyParts(ctx, inst, in)
 	}
 	return t.apply(ctx, inst, in)
@@ -340,8 +343,8 @@ func (t *txn) writeWithout(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *i
 // backoff, so that deploying a fix is enough.
 func (p *poller) inputFailed(ctx context.Context, id store.ID, cause error) error {
 	attempts := p.failures[id].attempts + 1
-	state := errors.Is(cause, flow.ErrState)
-	if !p.policy.Exhausted(attempts) && !errors.Is(cause, crash.ErrKilled) {
+	state, earlier := errors.Is(cause, flow.ErrState), errors.Is(cause, flow.ErrEarlier)
+	if !p.policy.Exhausted(attempts) && !earlier && !errors.Is(cause, crash.ErrKilled) {
 		p.failures[id] = inputFailure{attempts, time.Now().Add(p.policy.Delay(attempts, nil)), state}
 		return nil
 	}
@@ -350,7 +353,7 @@ func (p *poller) inputFailed(ctx context.Context, id store.ID, cause error) erro
 	return p.transact(ctx, t, t.beginLocked(id), func(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 		if inst := t.instances[id]; inst != nil && inst.Buffered > 0 && inst.PausedAt == nil && !inst.inputFails() {
 			changedSteps := !state && inst.machine != nil && t.mismatched(inst)
-			t.setStuck(inst, flow.Cause{Code: flow.InputFailed, State: state, Steps: changedSteps}.Failure(attempts, cause, t.Now))
+			t.setStuck(inst, flow.Cause{Code: flow.InputFailed, State: state, Steps: changedSteps, Earlier: earlier}.Failure(attempts, cause, t.Now))
 			t.Store.Annotate(b, inst.Row, flow.Entry{Kind: "stuck", Text: inst.Header.Stuck.Text})
 		}
 		return nil

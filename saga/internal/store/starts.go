@@ -26,16 +26,11 @@ func (s Store) StartEvents(ctx context.Context, db pgsql.DB, streams, types []st
 	return events, s.wrap("read start events", err)
 }
 
-// StartOf reads the start event of a run, which is nil if the log lacks it. It also reports whether the run is the first
-// stored one of its key.
-func (s Store) StartOf(ctx context.Context, db pgsql.DB, r Row) (start *eventstore.RecordedEvent, first bool, _ error) {
-	events, err := eventlog.Reader{DB: db, Schema: s.Schema}.At(ctx, []int64{r.Began})
-	if err != nil || len(events) == 0 {
-		return nil, false, s.wrap("read a start event", err)
-	}
+// IsFirstRun reports whether the key of a run has no earlier run that is still stored.
+func (s Store) IsFirstRun(ctx context.Context, db pgsql.DB, id ID) (first bool, _ error) {
 	const sql = `SELECT NOT EXISTS (SELECT FROM {schema}.sagas WHERE saga = $1 AND key = $2 AND run < $3)`
-	err = db.QueryRow(ctx, s.sql(sql), s.Saga, r.Key, r.Run).Scan(&first)
-	return &events[0], first, s.wrap("look for earlier runs", err)
+	err := db.QueryRow(ctx, s.sql(sql), s.Saga, id.Key, id.Run).Scan(&first)
+	return first, s.wrap("look for earlier runs", err)
 }
 
 // NextStart is a start event whose key has a run that awaits the result of a command.

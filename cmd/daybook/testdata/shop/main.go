@@ -61,7 +61,7 @@ var checkout = saga.Define(saga.Process[Checkout]{
 	Start: saga.StartOn(func(e saga.Event[Placed]) Checkout { return Checkout{e.Stream.ID} }),
 	Steps: []saga.Step[Checkout]{
 		{Name: "pay", Do: saga.Send(func(s Checkout) (string, Pay) { return s.Order, Pay{} }), NothingToUndo: "test"},
-		{Name: "review", Do: saga.Wait[Checkout](), Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: []saga.Answer[Checkout]{
+		{Name: "review", Do: saga.Wait[Checkout](), Earlier: saga.CountEarlier, Deadline: time.Hour, NothingToUndo: "only waits", Succeeded: []saga.Answer[Checkout]{
 			saga.OnKey(saga.KeyOf(func(e saga.Event[Approved]) string { return e.Stream.ID }), func(s Checkout, _ saga.Event[Approved]) Checkout { return s }),
 		}},
 	},

@@ -74,7 +74,7 @@ var transfer = saga.Define(saga.Process[requested]{
 			Do:   saga.Send(func(r requested) (string, post) { return r.From, post{-r.Cents} }),
 			Undo: saga.Send(func(r requested) (string, post) { return r.From, post{r.Cents} }),
 			Succeeded: []saga.Answer[requested]{saga.OnKey(
-				saga.KeyOf(func(e saga.Event[approved]) string { return e.Stream.ID }),
+				saga.KeyOf(func(e saga.Event[approved]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier),
 				func(r requested, _ saga.Event[approved]) requested { return r })},
 			Deadline: 24 * time.Hour,
 		},

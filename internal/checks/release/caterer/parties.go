@@ -73,7 +73,7 @@ func (p party) without(name, code string) party {
 }
 
 func inStream[E any]() []saga.Answer[party] {
-	key := saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID })
+	key := saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier)
 	return []saga.Answer[party]{saga.OnKey(key, func(p party, _ saga.Event[E]) party { return p })}
 }
 
@@ -97,7 +97,7 @@ func (c *caterer) registerParties() {
 		Name: "party", Version: 1, Events: bookingEvents, Start: saga.StartOn(startParty).HoldSecond(), CancelOn: inStream[calledOff](),
 		Steps: []saga.Step[party]{
 			{Name: "course", Each: party.courseNames, Do: saga.Child(coursesOf, prepare), Optional: true, OnItemRefusal: party.without},
-			{Name: "confirmation", Do: saga.Wait[party](), Succeeded: inStream[confirmed](), DeadlineAt: party.deadline, NothingToUndo: "only waits"},
+			{Name: "confirmation", Do: saga.Wait[party](), Earlier: saga.CountEarlier, Succeeded: inStream[confirmed](), DeadlineAt: party.deadline, NothingToUndo: "only waits"},
 		},
 	}))
 }

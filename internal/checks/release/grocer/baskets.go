@@ -58,7 +58,7 @@ func withoutStep(name string) func(basket, string) basket {
 }
 
 func inStream[E any]() []saga.Answer[basket] {
-	key := saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID })
+	key := saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier)
 	return []saga.Answer[basket]{saga.OnKey(key, func(b basket, _ saga.Event[E]) basket { return b })}
 }
 
@@ -89,9 +89,9 @@ func (g *grocer) registerBaskets() {
 				Do: g.step("pack"), Undo: g.step("unpack"), Deadline: time.Hour,
 			},
 			{Name: "wrap", Optional: true, OnRefusal: withoutStep("wrap"), Do: g.step("wrap"), Undo: g.step("unwrap")},
-			{Name: "review", Do: saga.Wait[basket](), Succeeded: inStream[approved](), Deadline: 48 * time.Hour, NothingToUndo: "only waits"},
+			{Name: "review", Do: saga.Wait[basket](), Earlier: saga.CountEarlier, Succeeded: inStream[approved](), Deadline: 48 * time.Hour, NothingToUndo: "only waits"},
 			{Name: "ship", Do: g.step("ship"), Pivot: true},
-			{Name: "rating", Optional: true, OnRefusal: withoutStep("rating"), Do: saga.Wait[basket](), Succeeded: inStream[rated](), Deadline: time.Hour},
+			{Name: "rating", Optional: true, OnRefusal: withoutStep("rating"), Do: saga.Wait[basket](), Earlier: saga.CountEarlier, Succeeded: inStream[rated](), Deadline: time.Hour},
 		},
 	}))
 }

@@ -16,7 +16,7 @@ type basket struct {
 func (b basket) items() []string { return b.Items }
 
 func byStream[E any]() saga.Key[E] {
-	return saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID })
+	return saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier)
 }
 
 func inStream[E any]() []saga.Answer[basket] {
@@ -44,7 +44,7 @@ func (m *market) basketSaga() saga.Definition {
 		Steps: []saga.Step[basket]{
 			{Name: "hold", Each: basket.items, Do: holdEach(1), Undo: holdEach(-1)},
 			{Name: "pack", Each: basket.items, Do: m.step("pack"), Undo: m.step("unpack")},
-			{Name: "review", Do: saga.Wait[basket](), Succeeded: inStream[approved](), Deadline: 48 * time.Hour, NothingToUndo: "only waits"},
+			{Name: "review", Do: saga.Wait[basket](), Earlier: saga.CountEarlier, Succeeded: inStream[approved](), Deadline: 48 * time.Hour, NothingToUndo: "only waits"},
 			{Name: "ship", Do: m.step("ship"), Pivot: true},
 		},
 	})

@@ -98,7 +98,7 @@ var checkout = saga.Define(saga.Process[checkoutState]{
 		Name: "pay", Do: saga.Send(func(s checkoutState) (string, pay) { return s.Order, pay{} }),
 		Undo: saga.Send(func(s checkoutState) (string, pay) { return s.Order, pay{} }), Deadline: time.Hour,
 		Succeeded: []saga.Answer[checkoutState]{saga.OnKey(
-			saga.KeyOf(func(e saga.Event[shipped]) string { return e.Stream.ID }),
+			saga.KeyOf(func(e saga.Event[shipped]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier),
 			func(s checkoutState, _ saga.Event[shipped]) checkoutState { return s })},
 	}},
 })
