@@ -292,9 +292,9 @@ func (r *clockRun) stagedPair() {
 	events := r.events()
 	want := r.version + eventstore.Version(len(events))
 	first := &stage.Command{Accepts: accepts, Previous: func(eventstore.StreamID) any { return nil }}
-	first.Append = func(writes []eventstore.Write, states []any) (eventstore.AppendResult, error) {
+	first.Append = func(writes []eventstore.Write, states []any, _ any) (eventstore.AppendResult, error) {
 		second := &stage.Command{Accepts: accepts, Previous: func(eventstore.StreamID) any { return states[0] }}
-		second.Append = func([]eventstore.Write, []any) (eventstore.AppendResult, error) {
+		second.Append = func([]eventstore.Write, []any, any) (eventstore.AppendResult, error) {
 			return eventstore.AppendResult{}, stage.ErrDeferred
 		}
 		_, err := r.clocks.handle(stage.Activate(ctx, second), clockID, func(state any) ([]any, error) {

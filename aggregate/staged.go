@@ -65,7 +65,7 @@ func (a stagedAppender) Append(ctx context.Context, writes ...eventstore.Write) 
 		}
 		members[i] = c.work.members[write.Stream]
 	}
-	return a.stage.Append(writes, members)
+	return a.stage.Append(writes, members, c.work.value)
 }
 
 // stagedBefore returns the member of r whose staged events a stream ends with, or nil.

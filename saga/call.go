@@ -10,10 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // Invocation identifies one call to the function of a [Call] or [CallOn].
@@ -75,20 +73,12 @@ type callSpec struct {
 	options []bus.TypeOption
 }
 
-// storedType returns the type as which the call's result is stored; see [flow.StoredResult].
-func (c *callSpec) storedType() reflect.Type {
-	if c.result.Kind() == reflect.Pointer {
-		return c.result.Elem()
-	}
-	return c.result
-}
-
 // callPlan is a compiled [Call].
 type callPlan struct {
 	*callSpec
 	commandType string
 	state       *upcast.Chain // the payload of its commands
-	results     *upcast.Chain // nil if there is no fold
+	resultPlan
 }
 
 // callName describes a call in diagrams and in the history.
@@ -102,10 +92,8 @@ func (c *validator) checkCall(step, field string, call *callSpec) {
 	case call.fold == nil:
 	case field != "Do" && field != "Send":
 		c.addError(step, "pass nil as the fold", "field %s: only the result of a step's own call can be folded into the state", field)
-	case call.storedType().Kind() == reflect.Interface:
-		c.addError(step, "return a concrete type", "field %s: the result %s is an interface", field, call.result)
 	default:
-		c.checkStorable(step, "the result", call.result)
+		c.checkResult(step, field, call.result)
 	}
 }
 
@@ -137,6 +125,9 @@ func (m *processMachine) bindStepCalls(c *validator, q *sequence) (calls []flow.
 		calls = append(calls, bound)
 	}
 	for _, s := range q.steps {
+		if s.send.call == nil && s.foldsResult() {
+			s.send.result.bind(c, m.pathOf(s.name), "Do")
+		}
 		bind(s.name, "Do", s.name, s.send.call, false)
 		bind(s.name, "Undo", s.name+".undo", s.undo.call, s.send.call != nil)
 		if s.child != nil {
@@ -150,14 +141,11 @@ func (m *processMachine) bindStepCalls(c *validator, q *sequence) (calls []flow.
 func (m *baseMachine) bindCall(c *validator, step, field, name string, call *callPlan, undoesCall bool) flow.Call {
 	call.state = m.state
 	call.commandType = fmt.Sprintf("saga.%s.v%d.%s", m.name, m.version, name)
-	if call.fold != nil && len(c.errs) == 0 {
-		var err error
-		if call.results, err = stored.NewChain(call.storedType(), eventstore.Msgpack, nil); err != nil {
-			c.addError(step, "return another type", "field %s: the result %s cannot be stored: %v", field, call.result, err)
-		}
+	if call.fold != nil {
+		call.bind(c, step, field)
 	}
 	return flow.Call{
-		Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Returns: call.result, Result: call.results, Options: call.options,
+		Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Returns: call.result, Result: call.chain, Options: call.options,
 		Run: func(ctx context.Context, state any, key, undoes uuid.UUID, item string) (flow.CallResult, error) {
 			in := newInvocation(key, undoes, undoesCall)
 			in.Item = item
@@ -181,35 +169,10 @@ func newInvocation(target, undoes uuid.UUID, undoesCall bool) Invocation {
 // invoke calls the function and encodes its result.
 func (c *callPlan) invoke(ctx context.Context, state any, in Invocation) (flow.CallResult, error) {
 	result, err := c.run(ctx, state, in)
-	if err != nil || c.results == nil {
+	if err != nil || c.chain == nil {
 		return flow.CallResult{}, err
 	}
-	encoded := flow.CallResult{ContentType: stored.ContentType(c.results)}
-	value, ok := flow.StoredResult(result)
-	if !ok {
-		encoded.Data = []byte(flow.NilResult)
-		return encoded, nil
-	}
-	encoded.Err = catchPanic(func() (err error) {
-		encoded.Data, err = personal.Marshal(c.results.Codec(), value)
-		return err
-	})
-	return encoded, nil
-}
-
-// decodeResult reverses the encoding of invoke. Like [stored.Decode], it may return a result together with an error.
-func (c *callPlan) decodeResult(data string) (any, error) {
-	pointer := c.result.Kind() == reflect.Pointer
-	if pointer && data == flow.NilResult {
-		return reflect.Zero(c.result).Interface(), nil
-	}
-	value, _, err := stored.Decode(c.results, eventstore.Msgpack, 1, []byte(data))
-	if !pointer || value == nil {
-		return value, err
-	}
-	result := reflect.New(c.storedType())
-	result.Elem().Set(reflect.ValueOf(value))
-	return result.Convert(c.result).Interface(), err
+	return flow.EncodeResult(result), nil
 }
 
 // catchPanic returns the error of f, or its panic as an error.

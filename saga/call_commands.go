@@ -2,9 +2,7 @@ package saga
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
 
@@ -38,35 +36,21 @@ func (r *recorder) prepareCall(c *flow.Command, call *callPlan, state any, keyIn
 	return callName + " with key " + key, nil
 }
 
-// resultOf returns the result in the reply to a successful call, or why it is unusable.
-func (c *callPlan) resultOf(r *flow.Reply) (any, error) {
-	if r.ContentType == "" {
-		return nil, errors.New(cmp.Or(r.Reason, "the call succeeded, but its result is no longer stored"))
-	}
-	result, err := c.decodeResult(r.Result)
-	if misread := stored.EvidenceOf(err); misread > stored.Weak {
-		err = fmt.Errorf("it has a field that %s lacks, and lacks one of its fields", c.result)
-	} else if misread == stored.Weak {
-		err = nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("the call succeeded, but its result cannot be read: %w: restore the stored names and types of the result's fields", err)
-	}
-	return result, nil
-}
-
-// handResult returns the result of a step's call that an operator's answer supplies as JSON.
-func (r *recorder) handResult(step string, call *callPlan) (any, error) {
+// handResult returns the result of a step's call or command that an operator's answer supplies as JSON.
+func (r *recorder) handResult(step string, p *resultPlan) (any, error) {
 	e := r.in.Action.Event
 	if e == nil || e.Type != flow.ResultAnswer {
-		return nil, r.actionError(step, "the state needs the result of the call",
-			fmt.Sprintf("pass the event type %q with a %s as its JSON payload, or retry the step", flow.ResultAnswer, call.result))
+		remedy := fmt.Sprintf("pass the event type %q with a %s as its JSON payload", flow.ResultAnswer, p.goType)
+		if p.of == callName {
+			remedy += ", or retry the step"
+		}
+		return nil, r.actionError(step, "the state needs the result of the "+p.of, remedy)
 	}
-	result := reflect.New(call.result)
+	result := reflect.New(p.goType)
 	decoder := json.NewDecoder(bytes.NewReader(e.Data))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(result.Interface()); err != nil {
-		return nil, r.actionError(step, "the result cannot be read: "+err.Error(), fmt.Sprintf("pass a %s as JSON", call.result))
+		return nil, r.actionError(step, "the result cannot be read: "+err.Error(), fmt.Sprintf("pass a %s as JSON", p.goType))
 	}
 	return result.Elem().Interface(), nil
 }

@@ -184,7 +184,7 @@ func (m *flowMachine) answerCall(fx *Effects, s *flow.Step) error {
 	var result any
 	if len(call.returned) > 0 {
 		var err error
-		if result, err = fx.handResult(s.Name, call.do); err != nil {
+		if result, err = fx.handResult(s.Name, &call.do.resultPlan); err != nil {
 			return err
 		}
 	}

@@ -43,6 +43,10 @@ type Process[S any] struct {
 	// Completed and Compensated are optional final commands, which report the result to the aggregate concerned.
 	// Completed is sent when all steps are done, and Compensated when all are undone.
 	Completed, Compensated Command[S]
+	// OnCompensation optionally returns the state after the process has decided to compensate, so that Compensated can say
+	// why. It is called once, whatever the cause, and must be pure. The undos are built afterwards, so it must keep what
+	// they need.
+	OnCompensation func(state S, cause Cause) S
 	// CancelOn lists the events that ask to cancel an instance, each matched with [OnKey]. Its fold is applied, and the
 	// instance compensates. If the pivot is done or all steps are, it sends CancelRefused instead. While a pivot that
 	// cannot be undone is in progress, the request waits for its outcome. Further requests are only noted in the history.

@@ -194,6 +194,9 @@ func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 			t.retryWait(step, s)
 			return nil
 		}
+		if hasLostResult(t.i, step, s) {
+			return t.actionError(s.Name, "its command has succeeded, and a retry would repeat its effect", "answer it with the result")
+		}
 		if isStuck(t.i, s) { // the call has returned an unusable result, which a resend would only repeat
 			break
 		}
@@ -247,14 +250,17 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	if a.Refuse && step.afterPivot && !step.canLeaveOut() {
 		return t.actionError(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
 	}
+	if a.Refuse && hasLostResult(t.i, step, s) {
+		return t.actionError(s.Name, "its command has succeeded, and a refusal would leave its effect", "answer it with the result, or cancel the instance")
+	}
 	text := "by hand"
 	if e := a.Event; !a.Refuse && lacksResult(step, s) {
-		result, err := t.handResult(s.Name, step.send.call)
+		result, err := t.handResult(s.Name, step.send.result)
 		if err != nil {
 			return err
 		}
 		t.fx.Result = result
-		t.i.Data = step.send.call.fold(t.i.Data, result)
+		t.i.Data = step.send.fold(t.i.Data, step.item, result)
 		s.Carried = true
 	} else if e != nil {
 		answer, ok := step.answers[e.Type]

@@ -75,15 +75,11 @@ func (b binding) command(c commandPlan) commandPlan {
 			return c.build(b.get(state), item)
 		}
 	}
-	if c.call == nil {
-		return bound
+	if c.fold != nil {
+		bound.fold = func(state any, item string, result any) any { return b.set(state, c.fold(b.get(state), item, result)) }
 	}
-	// With all parts in each call, the stored bytes would grow with the square of the number of children.
-	bound.narrow = func(state any) any { return b.part.alone(state, b.key) }
-	if c.call.fold != nil {
-		bound.call = new(*c.call)
-		bound.call.callSpec = new(*c.call.callSpec)
-		bound.call.fold = func(state, result any) any { return b.set(state, c.call.fold(b.get(state), result)) }
+	if c.call != nil { // with all parts in each call, the stored bytes would grow with the square of the number of children
+		bound.narrow = func(state any) any { return b.part.alone(state, b.key) }
 	}
 	return bound
 }

@@ -37,15 +37,20 @@ func keepKey(s *flow.Step) {
 	}
 }
 
-// foldsResult reports whether the step is a call whose result changes the state.
-func (s *stepPlan) foldsResult() bool { return s.send.call != nil && s.send.call.fold != nil }
+// foldsResult reports whether the result of the step's call or command changes the state.
+func (s *stepPlan) foldsResult() bool { return s.send.fold != nil }
 
-// lacksResult reports whether the step's latest call has yet to deliver a result that the state needs.
+// lacksResult reports whether the step's latest call or command has yet to deliver a result that the state needs.
 func lacksResult(step *stepPlan, s *flow.Step) bool {
 	return step.foldsResult() && s.Intent > 0 && !s.Carried
 }
 
-// onResult handles the first successful reply to a call whose result changes the state.
+// hasLostResult reports whether the step's command has succeeded, and only an operator can supply its result.
+func hasLostResult(i *flow.Instance, step *stepPlan, s *flow.Step) bool {
+	return !s.Call && s.State == flow.Waiting && lacksResult(step, s) && isStuck(i, s)
+}
+
+// onResult handles the first successful reply to a call or command whose result changes the state.
 func (t *transition) onResult(step *stepPlan, s *flow.Step) error {
 	intent := t.in.Origin.Intent
 	succeeds := step.succeedsOnReply || s.Answered && intent == s.Intent ||
@@ -54,7 +59,7 @@ func (t *transition) onResult(step *stepPlan, s *flow.Step) error {
 		t.fx.Ignored++
 		return nil
 	}
-	state, err := t.foldResult(step.send.call, intent < s.Intent || t.isLeftOut(s))
+	state, err := t.foldResult(step, intent < s.Intent || t.isLeftOut(s))
 	if err != nil {
 		return t.onUnusableResult(step, s, err)
 	}
@@ -62,15 +67,15 @@ func (t *transition) onResult(step *stepPlan, s *flow.Step) error {
 		folded := func(_, _ any, _ *eventstore.RecordedEvent) (any, error) { return state, nil }
 		return t.onSuccess(step, s, intent, answerPlan{outcome: succeeded, fold: folded})
 	}
-	t.note("answered", step.name, "the call returned")
+	t.note("answered", step.name, "the "+step.send.result.of+" returned")
 	t.i.Data = state
 	return nil
 }
 
 // foldResult returns the state with the result in the input's reply. It fails if that state cannot be stored. Set
 // onCopy if the instance may keep its own state.
-func (t *transition) foldResult(call *callPlan, onCopy bool) (state any, _ error) {
-	result, err := call.resultOf(t.in.Reply)
+func (t *transition) foldResult(step *stepPlan, onCopy bool) (state any, _ error) {
+	result, err := step.send.result.resultOf(t.in.Reply)
 	if err != nil {
 		return nil, err
 	}
@@ -81,32 +86,40 @@ func (t *transition) foldResult(call *callPlan, onCopy bool) (state any, _ error
 		}
 	}
 	err = catchPanic(func() error {
-		state = call.fold(state, result)
+		state = step.send.fold(state, step.item, result)
 		_, err := stored.EncodeState(t.m.state, state, nil)
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("the call succeeded, but its result cannot be added to the state: %w", err)
+		return nil, fmt.Errorf("the %s succeeded, but its result cannot be added to the state: %w", step.send.result.of, err)
 	}
 	t.fx.Result = result
 	return state, nil
 }
 
-// onUnusableResult handles a call that succeeded, but whose result cannot reach the state. That is no reason to undo
-// the call, so the step loses its deadline and waits for an operator. It stays Waiting, so that a compensation with
+// onUnusableResult handles a call or command that succeeded, but whose result cannot reach the state. That is no reason to
+// undo it, so the step loses its deadline and waits for an operator. It stays Waiting, so that a compensation with
 // another cause still undoes it.
+//
+// A command cannot be repeated to get its result. A reply that has the result therefore becomes a dead letter.
 func (t *transition) onUnusableResult(step *stepPlan, s *flow.Step, cause error) error {
 	latest := t.in.Origin.Intent == s.Intent
 	s.Carried = s.Carried && !latest
 	text := cause.Error()
+	remedy := "fix the cause and retry the step, which keeps its key, or answer it with the result"
+	if !s.Call {
+		remedy = "answer the step with the result"
+	}
 	switch {
+	case !s.Call && t.in.Reply.ContentType != "":
+		return fmt.Errorf("saga: %s: step %q: %w", t.i.Ref, step.name, cause)
 	case latest && t.i.State == flow.Running && !undoSent(s) && !t.isLeftOut(s):
 		t.reportEnd(s, flow.StepFailed, text)
 		s.State, s.EndedAt = flow.Waiting, time.Time{}
 		s.Text = "result_lost: " + text
 		keepKey(s)
 		t.closeStep(step, s)
-		t.markStuck(step.name, flow.DeadLetter, s.Text+"; fix the cause and retry the step, which keeps its key, or answer it with the result")
+		t.markStuck(step.name, flow.DeadLetter, s.Text+"; "+remedy)
 	case t.in.Reply.ContentType == "" || !step.undo.isSet(): // no undo can use the result
 		t.ignore(step.name, text)
 	default: // a redrive can still deliver the result to an undo

@@ -12,7 +12,7 @@ func (t *transition) onCancel() error {
 		return t.actionError(step, reason, remedy)
 	}
 	t.noteAction("", "compensating all steps")
-	t.blame(flow.Blame{Outcome: flow.OutcomeCancelled})
+	t.blame(flow.Blame{Outcome: flow.OutcomeCancelled, Code: CodeOperator})
 	return t.compensate("")
 }
 
@@ -57,8 +57,8 @@ func (t *transition) resolveCancel() error {
 	if happened, err := t.pivotSucceededEarly(); happened || err != nil {
 		return err
 	}
+	t.blame(flow.Blame{Outcome: flow.OutcomeCancelled, Code: t.i.Extra[flow.CancelExtra]})
 	delete(t.i.Extra, flow.CancelExtra)
-	t.blame(flow.Blame{Outcome: flow.OutcomeCancelled})
 	return t.compensate("")
 }
 

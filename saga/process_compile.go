@@ -33,6 +33,9 @@ func (p *Process[S]) compile() *processMachine {
 		completed: compileCommand(p.Completed), compensated: compileCommand(p.Compensated),
 		undoRetry: p.UndoRetry, undoDeadline: cmp.Or(p.UndoDeadline, defaultUndoDeadline),
 	}
+	if fold := p.OnCompensation; fold != nil {
+		m.onCompensation = func(state any, cause Cause) any { return fold(state.(S), cause) }
+	}
 	m.root.startsAfterPivot = p.startsAfterPivot()
 	compileSteps(m, m.root, p.Steps)
 	if slices.ContainsFunc(m.all, func(s *stepPlan) bool { return s.child != nil }) {
@@ -198,7 +201,12 @@ func untypedReader[S, R any](f func(S) R) func(any) R {
 
 func compileCommand[S any](c Command[S]) commandPlan {
 	if c.call != nil {
-		return commandPlan{name: callName, call: &callPlan{callSpec: c.call}}
+		plan := commandPlan{name: callName, call: &callPlan{callSpec: c.call, resultPlan: resultPlan{of: callName, goType: c.call.result}}}
+		if c.call.fold != nil {
+			plan.result = &plan.call.resultPlan
+			plan.fold = func(state any, _ string, result any) any { return c.call.fold(state, result) }
+		}
+		return plan
 	}
 	if c.until != nil {
 		return commandPlan{until: func(s any) time.Time { return c.until(s.(S)) }}
@@ -206,5 +214,9 @@ func compileCommand[S any](c Command[S]) commandPlan {
 	if c.build == nil {
 		return commandPlan{}
 	}
-	return commandPlan{name: c.payload.Name(), build: func(s any, item string) (string, any) { return c.build(s.(S), item) }}
+	plan := commandPlan{name: c.payload.Name(), build: func(s any, item string) (string, any) { return c.build(s.(S), item) }}
+	if c.then != nil {
+		plan.result, plan.fold = &resultPlan{of: "command", goType: c.then.result}, c.then.fold
+	}
+	return plan
 }

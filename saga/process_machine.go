@@ -14,15 +14,16 @@ import (
 type processMachine struct {
 	baseMachine
 	stepTree
-	root          *sequence
-	byKey         map[string]*stepPlan // the step that each event type answers by key
-	completed     commandPlan
-	compensated   commandPlan
-	cancelOn      map[string]answerPlan // by event type
-	cancelRefused commandPlan
-	optional      string // the value of [flow.OptionalExtra]
-	undoRetry     Retry
-	undoDeadline  time.Duration
+	root           *sequence
+	byKey          map[string]*stepPlan // the step that each event type answers by key
+	completed      commandPlan
+	compensated    commandPlan
+	cancelOn       map[string]answerPlan // by event type
+	cancelRefused  commandPlan
+	onCompensation func(state any, cause Cause) any // or nil
+	optional       string                           // the value of [flow.OptionalExtra]
+	undoRetry      Retry
+	undoDeadline   time.Duration
 }
 
 // entryPlan is a compiled element of a list of steps: a single step or a group.
@@ -63,10 +64,12 @@ func (t *transition) mayRetry(step *stepPlan, attempts int) bool {
 }
 
 type commandPlan struct {
-	name  string // the name of the Go type, for display
-	build func(state any, item string) (to string, payload any)
-	call  *callPlan           // set instead of build for a Call
-	until func(any) time.Time // set instead for an Until
+	name   string // the name of the Go type, for display
+	build  func(state any, item string) (to string, payload any)
+	call   *callPlan           // set instead of build for a Call
+	until  func(any) time.Time // set instead for an Until
+	result *resultPlan         // set together with fold
+	fold   resultFold          // nil if the result is discarded
 	// narrow returns the state that a call stores. If it is nil, that is the whole state.
 	narrow func(any) any
 }

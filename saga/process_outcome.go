@@ -18,7 +18,10 @@ func (t *transition) blame(cause flow.Blame) {
 	case t.isChild():
 		t.i.GiveUp(t.seq.name, cause)
 	default:
-		t.i.Extra[flow.OutcomeExtra] = cause.Outcome.At(cause.Step)
+		t.i.SetBlame(cause)
+		if t.m.onCompensation != nil {
+			t.i.Data = t.m.onCompensation(t.i.Data, causeOf(cause, t.m.nesting))
+		}
 	}
 }
 

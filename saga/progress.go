@@ -20,6 +20,8 @@ type Progress[S any] struct {
 	State S
 	// Status is Running, Compensating, Completed or Compensated.
 	Status Status
+	// Cause says why the instance is compensating or compensated. Otherwise it is zero.
+	Cause Cause
 	// Stuck reports that the instance needs an operator, by the rule of `daybook status`. For example, its event or reply
 	// is a dead letter, or a step without a deadline has had no answer for an hour.
 	Stuck bool
@@ -60,7 +62,7 @@ type StepProgress struct {
 	// The Items of a child are its steps, in the order of the definition. A child is a step with Steps, or an item of a
 	// [Child].
 	//
-	// In a Flow, it has the commands of a name that has several, named by [Reply.Attempt]. The step describes the latest.
+	// In a Flow, it has the commands of a name that have an [Item], named by that. The step describes the latest.
 	Items []StepProgress
 	// StartedAt is zero until the step has started.
 	StartedAt time.Time
@@ -127,7 +129,8 @@ func progressOf[S any](read runtime.Reading) (Progress[S], error) {
 	}
 	p := Progress[S]{
 		State: state, Status: Status(i.State), Stuck: i.Stuck.Reason != "" || read.Parked, Delayed: read.Delayed,
-		Run: i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
+		Cause: causeOf(flow.BlameOf(i.State, i.Extra), flow.NestingOf(i.Extra)),
+		Run:   i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
 	}
 	if process, ok := read.Machine.(*processMachine); ok {
 		p.CancelPending = i.Extra[flow.CancelExtra] != ""

@@ -49,7 +49,7 @@ type PreparedCommand = flow.Command
 
 // CommandReply is the result of a command, with the fields Command (its ID), State (a [ReplyState]), Code, Reason and At.
 // Attempts counts the attempts of a failed command, and Failures the failed attempts of any command.
-// Result and ContentType hold the result of a [Call].
+// Result and ContentType hold the result of a [Call], or the result that the command declares.
 type CommandReply = flow.Reply
 
 // ReplyTopic returns the outbox topic on which the results of a saga's commands are published.

@@ -176,13 +176,18 @@ func checkCommand[S any](c *validator, step, field string, command Command[S]) {
 	if command.call != nil {
 		c.checkCall(step, field, command.call)
 	}
+	var result reflect.Type
+	if command.then != nil {
+		checkThen(c, step, field, command)
+		result = command.then.result
+	}
 	if command.payload == nil {
 		return
 	}
 	if command.build == nil {
 		c.addError(step, "pass a function to Send", "field %s: Send has no function", field)
 	}
-	c.sends = append(c.sends, flow.Send{Step: step, Field: field, Payload: command.payload})
+	c.sends = append(c.sends, flow.Send{Step: step, Field: field, Payload: command.payload, Result: result})
 	if t := command.payload; t.Kind() != reflect.Struct || t.Name() == "" {
 		c.addError(step, "declare a struct for the command", "field %s: %s is not a named struct", field, t)
 	}
@@ -250,6 +255,13 @@ func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Part
 			}
 		}
 		c.checkEffects(v, sender)
+		if sender, ok := sender.(flow.ResultChecker); ok {
+			for _, s := range v.Sends {
+				if s.Result != nil {
+					c.checkDeclaredResult(pathOf(s.Step), s, sender.ResultOf(s.Payload))
+				}
+			}
+		}
 		for _, call := range v.Calls {
 			if sender, ok := sender.(flow.CallChecker); ok && !sender.HandlesCall(call.Type) {
 				c.addError(pathOf(call.Step), "pass the definition to commands.HandleCalls first", "field %s is a call, which has no handler", call.Field)

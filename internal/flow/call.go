@@ -2,11 +2,14 @@ package flow
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // Call is a function that a definition declares with saga.Call or saga.CallOn. It is the handler of a command type.
@@ -27,7 +30,7 @@ type Call struct {
 	Run func(ctx context.Context, payload any, key, undoes uuid.UUID, item string) (CallResult, error)
 }
 
-// CallResult is the encoded result of a [Call]. It is zero if the result is discarded.
+// CallResult is the encoded result of a [Call], or the one that a saga's command declares. It is zero if the result is discarded.
 type CallResult struct {
 	ContentType string
 	Data        []byte
@@ -48,6 +51,29 @@ func StoredResult(result any) (_ any, ok bool) {
 		return nil, false
 	}
 	return v.Elem().Interface(), true
+}
+
+// EncodeResult returns the form in which a result reaches its saga. Its personal values are marked, and not yet encrypted.
+func EncodeResult(result any) (encoded CallResult) {
+	encoded.ContentType = eventstore.Msgpack.ContentType()
+	value, ok := StoredResult(result)
+	if !ok {
+		encoded.Data = []byte(NilResult)
+		return encoded
+	}
+	defer func() {
+		if value := recover(); value != nil { // the type may have marshal methods
+			encoded.Err = fmt.Errorf("panic: %v", value)
+		}
+	}()
+	encoded.Data, encoded.Err = personal.Marshal(eventstore.Msgpack, value)
+	return encoded
+}
+
+// ResultChecker is implemented by a saga.Sender that can tell at start-up which result a command declares.
+type ResultChecker interface {
+	// ResultOf returns the type of that result, or nil.
+	ResultOf(payload reflect.Type) reflect.Type
 }
 
 // CallRequest is the payload that a machine passes to [Preparer.Prepare] for a [Call].

@@ -74,6 +74,34 @@ func (o Outcome) At(step string) string {
 	return strings.TrimSpace(string(o) + " " + step)
 }
 
+// blameExtra is the entry of Instance.Extra that has the rest of a process's [Blame]: the stored name of the step, and on a
+// second line the code. Flows and the instances of earlier releases lack it.
+const blameExtra = "blame:"
+
+// SetBlame records why a process compensates.
+func (i *Instance) SetBlame(b Blame) {
+	i.Extra[OutcomeExtra] = b.Outcome.At(b.Step)
+	i.Extra[blameExtra] = b.Step + "\n" + b.Code
+}
+
+// BlameOf returns why an instance compensates. It is zero for one that does not.
+func BlameOf(state State, extra map[string]string) (b Blame) {
+	if state != Compensating && state != Compensated {
+		return Blame{}
+	}
+	b.Outcome, b.Step = OutcomeOf(Compensated, extra)
+	if rest, ok := extra[blameExtra]; ok {
+		b.Step, b.Code, _ = strings.Cut(rest, "\n")
+	}
+	return b
+}
+
+// Place returns the declared step that is blamed, the key of the child around it, and its item.
+func (b Blame) Place(n Nesting) (step, child, item string) {
+	step, child, item = n.Split(b.Step)
+	return step, UnescapeKey(child), item
+}
+
 // SplitOutcome reverses [Outcome.At].
 func SplitOutcome(stored string) (_ Outcome, step string) {
 	outcome, step, _ := strings.Cut(stored, " ")

@@ -48,6 +48,7 @@ func StartOf(versions []Parts) (start Start) {
 type Send struct {
 	Step, Field string
 	Payload     reflect.Type
+	Result      reflect.Type // nil unless the step folds the result
 }
 
 // Types returns the sorted names of the event types that the definition reads.

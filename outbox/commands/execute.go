@@ -220,6 +220,7 @@ func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeo
 			fence = d.fenceWrites(e, &returned)
 		}
 		reply, dispatchErr = dispatch(ctx, c, fence)
+		reply.Result = d.encodeForSaga(c, reply.Result)
 		if abandoned := decided.Swap(true); abandoned && e != nil {
 			d.reportLate(lateReturnOf(e, reply, dispatchErr, true))
 		}

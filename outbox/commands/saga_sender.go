@@ -216,7 +216,7 @@ func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
 	reply := flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: wire.AttemptsOf(e)}
 	reply.Failures = wire.FailuresOf(e)
 	reply.Effect = refusals.Effect(e.Metadata.Headers[wire.HeaderEffect])
-	if r.ContentType != eventstore.Msgpack.ContentType() { // only calls have such results, and a saga reads no others
+	if r.ContentType != eventstore.Msgpack.ContentType() { // only calls and declared results have it, and a saga reads no others
 		return reply, nil
 	}
 	reply.Result, reply.ContentType = string(r.Result), r.ContentType

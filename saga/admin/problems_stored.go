@@ -120,6 +120,8 @@ func (r *inspection) adviseOnStep(p *Problem, step *flow.Step) {
 		r.offerEnd(p)
 	case r.row.kind == "flow" && !step.CanRetryInFlow():
 		r.advise(p, "do the step's work in another way and answer, which records that the step succeeded", answer)
+	case r.row.kind == "process" && !step.Call && step.LacksResult && step.State == flow.Waiting: // its command has succeeded
+		r.offer(p, "find out the result of the command, and answer the step with it", answer)
 	default:
 		returned := r.row.kind == "process" && step.Call && step.State == flow.Waiting // only its result is unusable
 		r.offer(p, "remove the cause and retry the step", retry)

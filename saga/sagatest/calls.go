@@ -32,20 +32,46 @@ func (s *Scenario) WhenCallReturns(step string, result any, err error) *Scenario
 		if err != nil || call.Result == nil {
 			return r
 		}
-		r.Result = s.encodeResult(method, call, result)
+		r.Result = s.encodeResult(method, call.Step, call.Returns, result)
 		r.ContentType = eventstore.Msgpack.ContentType()
 		return r
 	})
 }
 
-// encodeResult returns the stored form of what a call's function returns.
-func (s *Scenario) encodeResult(method string, call flow.Call, result any) string {
+// WhenCommandReturns delivers the success of a step's last command, with the result that the step folds; see
+// [saga.Command.Then]. step has the forms of [Scenario.WhenReply].
+func (s *Scenario) WhenCommandReturns(step string, result any) *Scenario {
 	s.t.Helper()
-	if result == nil && slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, call.Returns.Kind()) {
-		result = reflect.Zero(call.Returns).Interface()
+	const method = "WhenCommandReturns"
+	return s.whenResult(method, step, func(c *sentCommand) flow.Reply {
+		s.t.Helper()
+		folded := s.foldedResult(c.Command)
+		if folded == nil {
+			s.fatalf("%s: the last command of step %q has no Then: check the name, or use WhenReply or WhenCallReturns", method, step)
+		}
+		return flow.Reply{State: flow.ReplyDone, Result: s.encodeResult(method, c.Step, folded, result), ContentType: eventstore.Msgpack.ContentType()}
+	})
+}
+
+// foldedResult returns the type of the result that the step of a command folds with Then, or nil.
+func (s *Scenario) foldedResult(c flow.Command) reflect.Type {
+	step, _ := flow.SplitItem(c.Step)
+	for _, send := range s.parts.Sends {
+		if c.Direction == flow.Do && send.Step == step && send.Result != nil {
+			return send.Result
+		}
 	}
-	if reflect.TypeOf(result) != call.Returns {
-		s.fatalf("%s: the result is a %T, but the function of step %q returns a %s", method, result, call.Step, call.Returns)
+	return nil
+}
+
+// encodeResult returns the stored form of the result of a step, which must have the type want.
+func (s *Scenario) encodeResult(method, step string, want reflect.Type, result any) string {
+	s.t.Helper()
+	if result == nil && slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, want.Kind()) {
+		result = reflect.Zero(want).Interface()
+	}
+	if reflect.TypeOf(result) != want {
+		s.fatalf("%s: the result is a %T, but step %q returns a %s", method, result, step, want)
 	}
 	value, ok := flow.StoredResult(result)
 	if !ok {

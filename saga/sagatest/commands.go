@@ -210,6 +210,9 @@ func (s *Scenario) deliverReply(method string, c *sentCommand, r flow.Reply) {
 		if call, _ := s.callOf(c.Command); call.Result != nil && r.ContentType == "" {
 			s.fatalf("%s: step %q is a call whose result changes the state: use WhenCallReturns", method, c.Step)
 		}
+		if s.foldedResult(c.Command) != nil && r.ContentType == "" {
+			s.fatalf("%s: the result of step %q changes the state: use WhenCommandReturns", method, c.Step)
+		}
 	}
 	if !r.State.Replaces(c.result) {
 		s.note("ignored, because " + c.Step + " is already " + string(c.result) + ": " + string(r.State))

@@ -42,6 +42,11 @@ func (fs *faultySender) Staging() *staging.Executor { return fs.inner.Load().Sta
 
 func (fs *faultySender) Undeclared() map[reflect.Type]string { return fs.inner.Load().Undeclared() }
 
+func (fs *faultySender) ResultOf(payload reflect.Type) reflect.Type {
+	//lint:ignore SA1019 ResultOf is deprecated only for applications.
+	return fs.inner.Load().ResultOf(payload)
+}
+
 func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
 	return fs.inner.Load().Prepare(ctx, to, payload)
 }

@@ -66,6 +66,11 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 					}
 				}
 			}
+			for _, send := range parts.Sends {
+				if send.Result != nil && personal.Has(send.Result) {
+					read = append(read, send.Result)
+				}
+			}
 			if events = append(events, read...); parts.State != nil {
 				check("saga", d.Name(), parts.State, read)
 			}

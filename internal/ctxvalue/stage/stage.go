@@ -29,7 +29,8 @@ type Command struct {
 	Previous func(eventstore.StreamID) any
 	// Append hands over the events, and waits until they are committed. It returns ErrDeferred, or
 	// [eventstore.ErrUnconfirmed] if the transaction failed with the events in it. states has an element for each write.
-	Append func(writes []eventstore.Write, states []any) (eventstore.AppendResult, error)
+	// result is the result that the command declares, or nil.
+	Append func(writes []eventstore.Write, states []any, result any) (eventstore.AppendResult, error)
 	// Stored is set before Append returns a success.
 	Stored atomic.Bool
 }

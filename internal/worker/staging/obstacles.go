@@ -40,7 +40,8 @@ func Obstacles(versions []flow.Parts, budget time.Duration, sharesCommits, reads
 	return all
 }
 
-// PersonalTypes returns the sorted names of the Go types with personal fields among a saga's states, commands and events.
+// PersonalTypes returns the sorted names of the Go types with personal fields among a saga's states, commands, folded
+// results and events.
 func PersonalTypes(versions []flow.Parts) (names []string) {
 	check := func(t reflect.Type) {
 		if personal.Has(t) {
@@ -61,6 +62,9 @@ func PersonalTypes(versions []flow.Parts) (names []string) {
 		}
 		for _, s := range p.Sends {
 			check(s.Payload)
+			if s.Result != nil {
+				check(s.Result)
+			}
 		}
 	}
 	slices.Sort(names)

@@ -37,6 +37,7 @@ type localStep struct {
 	decided bool
 	writes  []eventstore.Write // one for each stream that the command has used
 	states  []any              // for stage.Command.Previous
+	value   flow.CallResult    // zero unless the command declares a result
 
 	// round orders the step's events in the log. Steps with one stream share its append in a round, so such a step gets a
 	// later round than the steps that it comes after, unless they have the same stream.
@@ -178,11 +179,15 @@ func (d *decider) start(step *localStep) {
 		state, _ := latest.Load(stream)
 		return state
 	}
-	staged.Append = func(writes []eventstore.Write, states []any) (eventstore.AppendResult, error) {
+	staged.Append = func(writes []eventstore.Write, states []any, result any) (eventstore.AppendResult, error) {
 		if reported.Swap(true) { // a middleware has called the handler again
 			return eventstore.AppendResult{}, stage.ErrDeferred
 		}
-		step.decided, step.writes, step.states = true, writes, states
+		if result != nil {
+			step.value = flow.EncodeResult(result)
+		}
+		// A dispatcher reports a result that cannot be stored.
+		step.decided, step.writes, step.states = step.value.Err == nil && len(step.value.Data) <= flow.MaxResult, writes, states
 		report()
 		if <-ended; !step.appended {
 			return eventstore.AppendResult{}, stage.ErrDeferred

@@ -319,10 +319,11 @@ func (t *txn) applyStep(ctx context.Context, original *txn, s *localStep, events
 			t.handled = append(t.handled, e)
 		}
 	}
-	reply := flow.Input{Reply: &flow.Reply{Command: s.ID, State: flow.ReplyDone, At: t.Now}, Origin: origin}
+	done := flow.Reply{Command: s.ID, State: flow.ReplyDone, At: t.Now, Result: string(s.value.Data), ContentType: s.value.ContentType}
 	if len(events) == 0 {
-		reply.Reply.Code = flow.CodeNoEvents
+		done.Code = flow.CodeNoEvents
 	}
+	reply := flow.Input{Reply: &done, Origin: origin}
 	message := &eventstore.RecordedEvent{EventData: eventstore.EventData{Metadata: s.Metadata}, RecordedAt: t.Now} // for its trace context
 	return t.apply(ctx, inst, input{Input: reply, index: inst.lastInput, causation: s.ID.String(), message: message})
 }
