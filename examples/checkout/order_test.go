@@ -42,7 +42,7 @@ func TestInvoiceAndMailAreIdempotent(t *testing.T) {
 		When(order.Invoice{Order: "7"}.Decide).Then().
 		When(order.TellCustomer{Order: "7"}.Decide).Then(order.CustomerTold{Account: "ann"}).
 		When(order.TellCustomer{Order: "7"}.Decide).Then().
-		ThenState(order.Order{Basket: kettle.Basket, Status: order.StatusOpen, Invoices: 1, Mails: 1})
+		ThenState(order.Order{Basket: kettle.Basket, Status: order.StatusOpen, Invoice: "R-7", Invoices: 1, Mails: 1})
 }
 
 func TestCommandsRequirePlacedOrder(t *testing.T) {

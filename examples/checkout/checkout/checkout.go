@@ -70,14 +70,12 @@ func Marketplace(p Provider, within time.Duration) saga.Process[Order] {
 			Earlier:       saga.IgnoreEarlier,
 			Succeeded:     answers{saga.OnKey(approved, Order.approved)},
 			Refused:       answers{saga.OnKey(rejected, Order.rejected)},
-			OnDeadline:    Order.notReviewed,
 			NothingToUndo: "only waits",
 		}, {
 			Name: "pay", If: Order.costsMoney, Deadline: 8 * time.Minute, // errors are retried until then
 			Do:        saga.Call(payments{p}.charge, nil),
 			Undo:      saga.Call(payments{p}.refund, nil),
 			Succeeded: answers{saga.OnKey(paid, Order.paid)}, // arrives by webhook
-			OnRefusal: Order.declined,
 		}, {
 			Name: "grace", Do: saga.Until(Order.graceEnds),
 		}, {
@@ -85,15 +83,15 @@ func Marketplace(p Provider, within time.Duration) saga.Process[Order] {
 			Do:        saga.Send(Order.dispatch),
 			Succeeded: answers{saga.On(Order.dispatched)},
 			Refused:   answers{saga.On(Order.noCarrier)},
-			OnRefusal: Order.stopped,
 		}, {
 			Name: "tell", Together: steps{
-				{Name: "invoice", Do: saga.Send(Order.invoice), Retry: saga.Retry{Forever: true}},
+				{Name: "invoice", Do: saga.Send(Order.invoice).Then(Order.invoiced), Retry: saga.Retry{Forever: true}},
 				{Name: "mail", Do: saga.Send(Order.mail), Retry: saga.Retry{Forever: true}},
 			},
 		}},
-		Completed:   saga.Send(Order.confirm),
-		Compensated: saga.Send(Order.cancel),
+		Completed:      saga.Send(Order.confirm),
+		OnCompensation: Order.givenUp,
+		Compensated:    saga.Send(Order.cancel),
 	}
 }
 

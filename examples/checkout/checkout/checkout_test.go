@@ -72,7 +72,7 @@ func TestBasketIsConfirmed(t *testing.T) {
 		WhenKeyed(taken).ThenNothing().
 		After(grace).ThenSendsTo(id, dispatch).
 		When(shipping.Dispatched(dispatch)).ThenSends(order.Invoice{Order: id}, order.TellCustomer{Order: id}).
-		WhenReply("invoice", saga.ReplyDone).ThenNothing().
+		WhenCommandReturns("invoice", "R-"+id).ThenNothing().
 		WhenReply("mail", saga.ReplyDone).ThenSends(order.Confirm{Order: id}).
 		ThenCompleted()
 }
@@ -152,7 +152,7 @@ func TestCustomerCancelsTooLate(t *testing.T) {
 		WhenKeyed(request).ThenNothing().
 		When(shipping.Dispatched(dispatch)).ThenSends(order.Invoice{Order: id}, order.TellCustomer{Order: id}, tooLate)
 	atTell(t).WhenKeyed(request).ThenSends(tooLate).ThenRunning()
-	atTell(t).WhenReply("invoice", saga.ReplyDone).WhenReply("mail", saga.ReplyDone).ThenSends(order.Confirm{Order: id}).ThenCompleted().
+	atTell(t).WhenCommandReturns("invoice", "R-"+id).WhenReply("mail", saga.ReplyDone).ThenSends(order.Confirm{Order: id}).ThenCompleted().
 		WhenKeyed(request).ThenSends(tooLate).ThenCompleted().
 		WhenKeyed(request).ThenNothing()
 }

@@ -34,6 +34,7 @@ type Order struct {
 
 	SoldOut []string // SKUs
 	PaidAt  time.Time
+	Invoice string // its number
 	Why     string // the first reason to cancel
 
 	Parts   map[string]Part // by seller, or order.Shop
@@ -143,13 +144,28 @@ func (o Order) paid(e saga.Event[payment.Taken]) Order {
 func (o Order) dispatched(saga.Event[shipping.Dispatched]) Order { return o }
 
 func (o Order) rejected(saga.Event[order.Rejected]) Order               { return o.because(Rejected) }
-func (o Order) notReviewed() Order                                      { return o.because(NotReviewed) }
-func (o Order) declined(string) Order                                   { return o.because(Declined) }
 func (o Order) noCarrier(saga.Event[shipping.Refused]) Order            { return o.because(NoCarrier) }
 func (o Order) withdrawn(saga.Event[order.CancellationRequested]) Order { return o.because(Withdrawn) }
 
-// stopped applies the order's refusal to be sent. The saga may learn of it before it reads the customer's request.
-func (o Order) stopped(string) Order { return o.because(Withdrawn) }
+func (o Order) invoiced(number string) Order {
+	o.Invoice = number
+	return o
+}
+
+// givenUp records the reasons to cancel that no event has given.
+func (o Order) givenUp(c saga.Cause) Order {
+	switch {
+	case c.Kind != saga.CauseRefusal || c.Code == saga.CodeOperator:
+		return o
+	case c.Step == "review":
+		return o.because(NotReviewed)
+	case c.Step == "pay":
+		return o.because(Declined)
+	case c.Step == "ship": // the order may refuse to be sent before the saga reads the customer's request
+		return o.because(Withdrawn)
+	}
+	return o
+}
 
 func (o Order) because(reason string) Order {
 	o.Why = cmp.Or(o.Why, reason)

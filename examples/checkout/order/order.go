@@ -122,6 +122,7 @@ type Order struct {
 	Basket   Basket
 	Status   Status
 	Reason   string // the cancellation reason
+	Invoice  string // the number of the latest invoice
 	Invoices int
 	Mails    int
 
@@ -151,6 +152,7 @@ func (o Order) Evolve(e Event) Order {
 		o.Status, o.Reason = StatusCancelled, e.Reason
 	case Invoiced:
 		o.Invoices++
+		o.Invoice = e.Number
 	case CustomerTold:
 		o.Mails++
 	}

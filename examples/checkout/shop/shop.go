@@ -46,6 +46,7 @@ func Register(app *daybook.App) *Shop {
 		Shipments: daybook.Aggregate(app, shipping.Type),
 		Parts:     daybook.Aggregate(app, seller.Type),
 	}
+	daybook.Command(app, "order.submit", s.Orders, order.Submit.Decide)
 	s.registerCommands(app.Bus())
 	return s
 }
@@ -77,7 +78,8 @@ func (s *Shop) Bus(logger *slog.Logger, outer ...bus.Middleware) *bus.Bus {
 func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, order.ConfirmType, s.Orders, func(c order.Confirm) string { return c.Order }, order.Confirm.Decide)
 	bus.HandleAggregate(b, order.CancelType, s.Orders, func(c order.Cancel) string { return c.Order }, order.Cancel.Decide)
-	bus.HandleAggregate(b, order.InvoiceType, s.Orders, func(c order.Invoice) string { return c.Order }, order.Invoice.Decide)
+	bus.HandleAggregate(b, order.InvoiceType, s.Orders, func(c order.Invoice) string { return c.Order }, order.Invoice.Decide,
+		aggregate.Returns(func(_ string, _ []order.Event, o order.Order) string { return o.Invoice }))
 	bus.HandleAggregate(b, order.TellCustomerType, s.Orders, func(c order.TellCustomer) string { return c.Order }, order.TellCustomer.Decide)
 	bus.HandleAggregate(b, order.RefuseCancellationType, s.Orders, func(c order.RefuseCancellation) string { return c.Order }, order.RefuseCancellation.Decide)
 
