@@ -127,6 +127,7 @@ var groups = []group{
 	{"app/read", withApp(false, appReadFigure)},
 	{"app/router", withApp(false, appRouterFigure)},
 	{"live/watch", withApp(false, watchFigures)},
+	{"live/await", awaitFigures},
 	{"live/transaction", withApp(false, transactionFigures)},
 	{"boundary/peers", boundaryFigures("boundary", boundary.Peers)},
 	{"boundary/command", boundaryFigures("boundary", boundary.Command)},
