@@ -62,7 +62,7 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 	plans, err := sagas.Plans(ctx, r.pool, "", false, sagas.InSchema(r.schema))
 	for _, p := range plans {
 		entry := activity{
-			At: p.CreatedAt, Actor: p.Actor, Action: p.Action + " " + p.Step, Reason: p.Reason, Target: p.Selection, URL: link("sagas", "saga", p.Saga),
+			At: p.CreatedAt, Actor: p.Actor, Action: p.Action + " " + p.StepText(), Reason: p.Reason, Target: p.Selection, URL: link("sagas", "saga", p.Saga),
 			State: p.State, Result: fmt.Sprintf("Applied to %d of %s.", p.Done, plural(p.Items, "instance")),
 		}
 		// The selection of one instance quotes its key, cut to 100 characters.

@@ -43,6 +43,9 @@ func (r *request) viewCommands(ctx context.Context, all []commandadmin.Command) 
 
 // Detail returns the command's error, or why it waits, or who sent it.
 func (c commandView) Detail() string {
+	if c.Answer != "" {
+		return "executed, and answered as " + c.Answer
+	}
 	detail := cmp.Or(c.Error, c.WaitsFor.Text())
 	if detail == "" && c.Saga != "" {
 		return "sent by " + c.Saga + " " + c.SagaKey
@@ -57,7 +60,7 @@ func (c commandView) Status() string {
 	if c.State == commandadmin.Running && !c.RetryAt.IsZero() {
 		return "retrying"
 	}
-	return c.State
+	return cmp.Or(c.Answer, c.State)
 }
 
 // Buttons returns the actions that apply. Cancelling a command that has already failed only dismisses it.

@@ -66,6 +66,13 @@ func (r *request) hideSagaProblem(ctx context.Context, saga, key, reason string,
 	}
 }
 
+// hideSummaryErrors returns s without the errors that the user may not read.
+func (r *request) hideSummaryErrors(ctx context.Context, s admin.Summary) admin.Summary {
+	r.hideSagaProblem(ctx, s.Saga, s.Key, s.Reason, s.Letter, &s.Text)
+	r.hideSagaText(ctx, s.Saga, s.Key, &s.Cause.Error)
+	return s
+}
+
 // deadLetterError points to an error text of the dead letter id.
 type deadLetterError struct {
 	id   string
@@ -110,9 +117,7 @@ func (r *request) hideMatchErrors(ctx context.Context, m browse.Matches) {
 	}
 	r.hideDeadLetterErrors(ctx, letters...)
 	for i, s := range m.Sagas {
-		if s.State == "stuck" {
-			r.hideSagaText(ctx, s.Name, s.Key, &m.Sagas[i].Detail)
-		}
+		m.Sagas[i].Detail = r.hideSummaryErrors(ctx, s.Summary).Detail()
 	}
 }
 
@@ -135,6 +140,7 @@ func (r *request) hideSagaErrors(ctx context.Context, v *sagaView) {
 	if !r.hidesSagaErrors(ctx, v.Saga, v.Key) {
 		return
 	}
+	r.hideErrors(ctx, &v.Cause.Error)
 	for i, e := range v.Timeline {
 		if !slices.Contains(errorFreeEntries, e.Kind) && overview.EntryText(e) != "" {
 			v.Timeline[i].Kind, v.Timeline[i].Text = overview.EntryKind(e), hiddenError

@@ -75,4 +75,10 @@ func TestPersonalErrorTextsNeedPayloadPermission(t *testing.T) {
 		restricted.get("trace?id="+eventID).want(200, "payload permission").lacks("ann@example")
 	}
 	restricted.get("deadletter?id="+plainDeadLetter).want(200, "no scale")
+
+	livetest.Exec(t, d.pool, `DELETE FROM daybook.letters; UPDATE daybook.sagas SET state = 'compensated', ended_at = now(), stuck = '', stuck_since = NULL`)
+	for _, address := range []string{"sagas?state=all", "saga?saga=delivery&key=1", "search?q=1", "stream?id=parcel-1", "trace?id=" + eventID} {
+		d.get(address).want(200, "because ship was given up (ann@example)")
+		restricted.get(address).want(200, "because ship was given up (Error text hidden").lacks("ann@example")
+	}
 }

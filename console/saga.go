@@ -49,7 +49,7 @@ func sagaPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	for _, a := range slices.Backward(v.Actions) {
-		entry := activity{At: a.At, Actor: a.Actor, Action: a.Action + " " + a.Step, Reason: a.Reason, State: a.State, Result: a.Result}
+		entry := activity{At: a.At, Actor: a.Actor, Action: a.Action + " " + a.StepText(), Reason: a.Reason, State: a.State, Result: a.Result}
 		if a.State == "open" {
 			plan, err := admin.ReadPlan(ctx, r.pool, a.Plan, admin.InSchema(r.schema))
 			if err != nil {
@@ -73,7 +73,7 @@ func sagaPage(ctx context.Context, r *request) (page, error) {
 		}
 	}
 	v.AllItems = r.param("items") == "all"
-	p := page{Template: "saga", Title: v.name(), Badge: sagaStatus(v.State, v.Reason, v.Stuck)}
+	p := page{Template: "saga", Title: v.name(), Badge: v.Status}
 	v.Remedies, p.Actions = v.buttons()
 	r.hideSagaErrors(ctx, &v)
 	p.Data = v
@@ -88,7 +88,7 @@ func (v sagaView) Headline() string {
 	if len(v.Problems) > 0 && v.Problems[0].Step != "" {
 		at = " at step " + stepLabel(v.Problems[0].Step)
 	}
-	switch sagaStatus(v.State, v.Reason, v.Stuck) {
+	switch v.Status {
 	case "stuck":
 		return "Stuck" + at
 	case "retrying":
@@ -123,7 +123,7 @@ func countSteps(steps []admin.StepInfo) int {
 }
 
 // Tone returns the color of the explanation.
-func (v sagaView) Tone() string { return sagaTone(sagaStatus(v.State, v.Reason, v.Stuck)) }
+func (v sagaView) Tone() string { return sagaTone(v.Status) }
 
 var sagaProblems = map[string]string{
 	admin.ReasonDeadLetter:         "It failed and needs an operator.",
@@ -219,7 +219,7 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 			d.Do.State = "not started"
 		case s.State == string(flow.Refused):
 			d.Do.State = overview.EntryKind(admin.Entry{Kind: s.State, Text: s.Text})
-		case s.NothingToUndo, s.State == string(flow.Undone) && len(items) > 0 && !d.Children && !slices.ContainsFunc(items, wasUndone):
+		case s.State == string(flow.Undone) && (s.NothingToUndo || len(items) > 0 && !d.Children && !slices.ContainsFunc(items, wasUndone)):
 			d.Do.State, d.Undo.State = overview.NothingToUndo, ""
 		case d.Undo.State == "undone":
 			d.Do.State = "compensated"

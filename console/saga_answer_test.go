@@ -47,6 +47,7 @@ func TestRecordResultOfCommandStep(t *testing.T) {
 		want(400, "Event payload is not JSON", "{&lt;/textarea&gt;</textarea>", "aria-invalid", `value="checked by phone"`)
 	d.get("activity").want(200, "None yet")
 
+	d.submit(answer, "outcome", "done", "event", "parcel.claered", "payload", "{}").want(409, "if it succeeded: parcel.cleared").lacks("catalog")
 	refused := d.submit(answer, "outcome", "done", "event", "parcel.ordered", "payload", "{}").
 		want(409, `did not accept this result: the step does not declare "parcel.ordered"`, `value="parcel.ordered"`)
 	d.resubmit(answer, refused, "outcome", "done", "event", "parcel.cleared", "payload", "{}").want(200)
@@ -110,5 +111,7 @@ func TestRefuseStepAndMarkAnotherAsUndone(t *testing.T) {
 	const instance = "saga?saga=delivery&key=1"
 	d.submit(d.await(instance, "Record result of customs").linkTo("saga-answer"), "outcome", "refused").want(200)
 	d.act(d.await(instance, "Mark pack as undone").linkTo("saga-mark"), "opened it by hand").want(200)
-	d.await(instance, "its steps were undone").want(200, "customs refused", "ada mark pack opened it by hand done")
+	d.await(instance, "its steps were undone").want(200, "customs refused", "ada mark pack opened it by hand done", "ada answer customs (it had no effect)")
+	d.get("activity").want(200, "ada answer customs (it had no effect) delivery 1")
+	d.get("sagas?state=all").want(200, "because an operator recorded that customs had no effect (checked by phone)")
 }

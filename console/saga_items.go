@@ -184,8 +184,12 @@ func (v sagaView) itemRow(s admin.StepInfo) itemRow {
 	return row
 }
 
-// Refusals returns the steps that were refused or left out, and the first few such items.
+// Refusals returns the steps that were refused or left out, and the first few such items. It returns none beside the cause
+// of a compensation, for which a reader would take them.
 func (v sagaView) Refusals() []admin.StepInfo {
+	if v.Cause.Text != "" {
+		return nil
+	}
 	refused := slices.DeleteFunc(slices.Clone(v.Other), func(s admin.StepInfo) bool { return s.State != string(flow.Refused) && s.LeftOut == "" })
 	shown, _ := overview.FewPerStep(refused, func(s admin.StepInfo) (string, string) { return s.Name, "" })
 	return shown

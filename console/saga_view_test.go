@@ -90,7 +90,7 @@ func TestStuckChildIsNotCountedAsWaiting(t *testing.T) {
 
 func TestStepWithNothingToUndoIsNotDrawnAsUndone(t *testing.T) {
 	v := newSagaView(admin.Explanation{
-		Kind: "process", State: "compensated", Order: []string{"review"},
+		Kind: "process", State: "compensated", Status: "compensated", Order: []string{"review"},
 		Compensated: []admin.StepInfo{{Name: "review", State: "undone", NothingToUndo: true}},
 	})
 	want := []drawnStep{{Name: "review", Do: stepBox{State: "nothing to undo"}}}

@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -20,11 +21,10 @@ type sagaList struct {
 	Saga, State string
 	States      []string
 	Counts      []admin.Count
-	Instances   []sagaRow
+	Instances   []admin.Summary
 	More        []button // links to the sagas with further matches, if none is selected
 	Pager       pager
 	Filter      url.Values
-	ByTime      bool          // the list is sorted by time, and can be limited to a period
 	Outcomes    []sagaOutcome // those that instances in State can have
 	Invalid     string
 	Outlines    map[string]*flow.Outline // by saga
@@ -43,30 +43,27 @@ func (d *sagaList) addOutlines(ctx context.Context, r *request) error {
 	return err
 }
 
-type sagaRow struct{ admin.Summary }
+// sagaTime returns the time by which an instance is sorted and filtered.
+func sagaTime(s admin.Summary) time.Time { return cmp.Or(s.EndedAt, s.ChangedAt) }
 
-func (s sagaRow) Status() string { return sagaStatus(s.State, s.Reason, s.Stuck) }
-
-// Time returns the time by which the instance is sorted.
-func (s sagaRow) Time() time.Time { return cmp.Or(s.EndedAt, s.ChangedAt) }
-
-// Cause says why a compensated instance has ended. It is empty for other instances.
-func (s sagaRow) Cause() string {
-	n := slices.IndexFunc(sagaOutcomes, func(o sagaOutcome) bool { return o.Name == s.Outcome })
-	if n < 0 || s.Outcome == admin.OutcomeCompleted {
-		return ""
+// outcomesIn returns the outcomes by which the list of a state can be filtered.
+func outcomesIn(state string) []sagaOutcome {
+	switch state {
+	case "all":
+		return sagaOutcomes
+	case "compensated":
+		return sagaOutcomes[1:]
 	}
-	return sagaOutcomes[n].Label
+	return nil
 }
 
-func sagaStatus(state, reason string, stuck bool) string {
-	switch {
-	case reason == admin.ReasonPaused, reason == admin.ReasonRetrying:
-		return reason
-	case stuck:
-		return "stuck"
+// Tab links to the list of another state. It keeps the filter, apart from an outcome that the state excludes.
+func (d sagaList) Tab(state string) string {
+	outcome := d.Filter.Get("outcome")
+	if !slices.ContainsFunc(outcomesIn(state), func(o sagaOutcome) bool { return o.Name == outcome }) {
+		outcome = ""
 	}
-	return state
+	return address("sagas", maps.Clone(d.Filter), []any{"state", state, "outcome", outcome, "after", ""})
 }
 
 func sagasPage(ctx context.Context, r *request) (page, error) {
@@ -87,15 +84,11 @@ func sagasPage(ctx context.Context, r *request) (page, error) {
 	case d.State == admin.ReasonPaused, d.State == admin.ReasonRetrying:
 		f.Reason = d.State
 	case d.State == "all":
-		d.Outcomes = sagaOutcomes
-	case d.State == "compensated":
-		d.Outcomes = sagaOutcomes[1:]
-		fallthrough
+		f.Newest = true
 	default:
-		f.State = d.State
+		f.State, f.Newest = d.State, true
 	}
-	d.ByTime = !f.Stuck && f.Reason == ""
-	f.Newest = d.ByTime
+	d.Outcomes = outcomesIn(d.State)
 	counts, err := admin.Counts(ctx, r.pool, admin.InSchema(r.schema))
 	if err != nil {
 		return page{}, err
@@ -117,11 +110,13 @@ func sagasPage(ctx context.Context, r *request) (page, error) {
 
 // read lists the instances that f and the request's period select, for each saga in d.Counts.
 func (d *sagaList) read(ctx context.Context, r *request, f admin.Filter) error {
-	var sinceErr, untilErr error
-	f.Since, sinceErr = browse.ParseTime("since", strings.TrimSpace(r.param("since")), time.Now())
-	f.Until, untilErr = browse.ParseTime("until", strings.TrimSpace(r.param("until")), time.Now())
+	since, sinceErr := browse.ParseTime("since", strings.TrimSpace(r.param("since")), time.Now())
+	until, untilErr := browse.ParseTime("until", strings.TrimSpace(r.param("until")), time.Now())
 	if err := cmp.Or(sinceErr, untilErr); err != nil {
 		return err
+	}
+	if f.Newest { // a list by problem takes no period, so its pages are filtered below
+		f.Since, f.Until = since, until
 	}
 	for _, c := range d.Counts {
 		f.Saga = c.Saga
@@ -130,8 +125,9 @@ func (d *sagaList) read(ctx context.Context, r *request, f admin.Filter) error {
 			return err
 		}
 		for _, s := range found.Sagas {
-			r.hideSagaProblem(ctx, s.Saga, s.Key, s.Reason, s.Letter, &s.Text)
-			d.Instances = append(d.Instances, sagaRow{s})
+			if at := sagaTime(s); !at.Before(since) && (until.IsZero() || at.Before(until)) {
+				d.Instances = append(d.Instances, r.hideSummaryErrors(ctx, s))
+			}
 		}
 		if d.Saga != "" {
 			d.Pager = r.pager("after", found.Next)
@@ -139,8 +135,8 @@ func (d *sagaList) read(ctx context.Context, r *request, f admin.Filter) error {
 			d.More = append(d.More, button{Label: "More of " + c.Saga, URL: r.addressWith("saga", c.Saga, "state", d.State)})
 		}
 	}
-	if d.ByTime {
-		slices.SortStableFunc(d.Instances, func(a, b sagaRow) int { return b.Time().Compare(a.Time()) })
+	if f.Newest {
+		slices.SortStableFunc(d.Instances, func(a, b admin.Summary) int { return sagaTime(b).Compare(sagaTime(a)) })
 	}
 	return nil
 }

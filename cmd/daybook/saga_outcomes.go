@@ -13,10 +13,10 @@ import (
 
 // printEndedSagas prints a list in which all instances have ended.
 func printEndedSagas(out io.Writer, instances []admin.Summary) error {
-	w := newTable(out, "KEY", "RUN", "STATE", "OUTCOME", "STEP", "ENDED", "TOOK")
+	w := newTable(out, "KEY", "RUN", "STATE", "OUTCOME", "STEP", "ENDED", "TOOK", "CAUSE")
 	for _, i := range instances {
-		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\n", sanitize(i.Key, 80), i.Run, i.State, i.Outcome, sanitize(orDash(i.OutcomeStep), 60),
-			i.EndedAt.UTC().Format(time.RFC3339), formatAge(i.StartedAt, i.EndedAt))
+		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(i.Key, 80), i.Run, i.State, i.Outcome, sanitize(orDash(i.OutcomeStep), 60),
+			i.EndedAt.UTC().Format(time.RFC3339), formatAge(i.StartedAt, i.EndedAt), sanitize(orDash(i.Cause.String()), 200))
 	}
 	return w.Flush()
 }

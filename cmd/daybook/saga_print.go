@@ -81,7 +81,7 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 		line(labelFirst(i, "dead letter"), "%s of %s v%d, %s: %s", l.ID, l.Consumer, l.Version, l.State, l.Error)
 	}
 	for i, a := range e.Actions {
-		text := fmt.Sprintf("%s %s %s by %s: %s; %s", a.At.Format(time.RFC3339), a.Action, a.Step, a.Actor, a.Reason, a.State)
+		text := fmt.Sprintf("%s %s %s by %s: %s; %s", a.At.Format(time.RFC3339), a.Action, a.StepText(), a.Actor, a.Reason, a.State)
 		if a.Result != "" {
 			text += ": " + a.Result
 		}

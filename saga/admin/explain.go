@@ -181,6 +181,8 @@ func (r *inspection) explain() Explanation {
 		e.Letters = append(e.Letters, l.LetterInfo)
 	}
 	r.addSteps(&e)
+	r.addAnswers(e.Commands)
+	e.Cause = r.compensationCause()
 	e.Cancellation = r.cancellation()
 	if !r.ended() {
 		e.Awaits, e.AwaitsSince = r.describeWait(e.Now)
@@ -190,6 +192,12 @@ func (r *inspection) explain() Explanation {
 		p := e.Problems[n]
 		e.Reason, e.Text, e.Since, e.Stuck = p.Reason, p.Text, p.Since, isBlocking(p)
 		e.Problems = append([]Problem{p}, slices.Delete(e.Problems, n, n+1)...)
+	}
+	switch e.Status = e.State; {
+	case e.Reason == ReasonPaused, e.Reason == ReasonRetrying:
+		e.Status = e.Reason
+	case e.Stuck:
+		e.Status = "stuck"
 	}
 	r.offerActions(&e)
 	e.Sentence = r.sentence(e)
@@ -294,12 +302,14 @@ func (r *inspection) addSteps(e *Explanation) {
 	}
 }
 
-// hadNothingToUndo returns the value of [StepInfo.NothingToUndo]. It is false for a step that contains others.
+// hadNothingToUndo returns the value of [StepInfo.NothingToUndo].
 func (r *inspection) hadNothingToUndo(s flow.Step) bool {
 	declared, _ := flow.SplitItem(s.Name)
-	isSingle := s.Kind != flow.KindEach && s.Kind != flow.KindChild && slices.Contains(r.progress.Plan, declared) // the plan omits groups
-	if r.row.kind != "process" || !isSingle || s.State != flow.Undone || s.UndoIntent > 0 {
+	if r.row.kind != "process" || s.State != flow.Undone || s.UndoIntent > 0 || !slices.Contains(r.progress.Plan, declared) { // the plan omits groups
 		return false
+	}
+	if s.Kind == flow.KindEach || s.Kind == flow.KindChild {
+		return !slices.ContainsFunc(r.progress.Steps, func(inner flow.Step) bool { return inner.UndoIntent > 0 && r.nesting.Covers(s.Name, inner.Name) })
 	}
 	// Only the history tells a step that an operator has answered from one that was undone by hand.
 	return !s.Marked || slices.ContainsFunc(r.history, func(h Entry) bool { return h.Step == s.Name && strings.HasPrefix(h.Text, "nothing to undo") })

@@ -37,17 +37,18 @@ func (r *inspection) sentence(e Explanation) string {
 	switch {
 	case e.Reason == "" || e.Reason == ReasonPaused:
 		prefix := " has been waiting for "
+		switch {
+		case e.Cause.Text != "":
+			prefix = " is being compensated" + e.Cause.clause() + ", and" + prefix
+		case i.state == string(flow.Compensating):
+			prefix = " is being compensated and" + prefix
+		}
 		if e.Reason == ReasonPaused {
-			prefix = "; it has been waiting for "
-		} else if i.state == string(flow.Compensating) {
-			prefix = " is being compensated and has been waiting for "
-			if cause := r.compensationCause(e); cause != "" {
-				prefix = " is being compensated" + cause + ", and has been waiting for "
-			}
+			prefix = "; it" + prefix
 		}
 		text += prefix + sanitize(e.Awaits, 300) + " since " + formatSince(e.AwaitsSince, r.now)
 	case i.state == string(flow.Compensating):
-		text += "; it is being compensated" + r.compensationCause(e)
+		text += "; it is being compensated" + e.Cause.clause()
 	}
 	text += r.sentCommands(e)
 	return text + r.describeLeftOut() + describeCancellation(e) + r.nextTimer(e) + "."
@@ -137,7 +138,7 @@ func (r *inspection) describeEnd(e Explanation) string {
 		return fmt.Sprintf(" was %s at %s, after %s", r.row.state, formatTime(r.row.endedAt), took)
 	}
 	text := fmt.Sprintf(" was compensated at %s, after %s", formatTime(r.row.endedAt), took)
-	text += r.compensationCause(e)
+	text += e.Cause.clause()
 	steps := slices.DeleteFunc(slices.Clone(e.Compensated), func(s StepInfo) bool { return s.NothingToUndo })
 	if undone := listSteps(steps); undone != "" {
 		text += "; undone: " + undone

@@ -35,6 +35,11 @@ type Explanation struct {
 	Version int    `json:"version"`
 	Kind    string `json:"kind"`  // "process", "flow", "after"
 	State   string `json:"state"` // "running", "compensating", "completed", "compensated"
+	// Status is the word under which the instance is shown: "paused", "stuck" or "retrying" if one of them applies, in that
+	// order, and otherwise State.
+	Status string `json:"status"`
+	// Cause says why the instance compensates or was compensated. It is zero if that is unknown.
+	Cause Cause `json:"cause,omitzero"`
 
 	// Stuck reports that the instance needs intervention, by the same rule as [Filter.Stuck]. Reason, Text and Since repeat the
 	// first of Problems.
@@ -144,6 +149,7 @@ type StepInfo struct {
 	LeftOut string `json:"left_out,omitempty"`
 
 	// NothingToUndo reports that a step of a process is in the state "undone" without an undo, because it needed none.
+	// A child or a step with items has it if nothing inside it was undone.
 	NothingToUndo bool `json:"nothing_to_undo,omitempty"`
 
 	// LacksResult reports that the state needs the result of the step's function, so a [HandAnswer] must supply it.
@@ -239,4 +245,9 @@ type ActionInfo struct {
 	Result string    `json:"result,omitempty"`
 	At     time.Time `json:"at"`
 	DoneAt time.Time `json:"done_at,omitzero"`
+	// NoEffect reports an answer which says that the step had no effect.
+	NoEffect bool `json:"no_effect,omitempty"`
 }
+
+// StepText returns Step, with a note if the action says that it had no effect.
+func (a ActionInfo) StepText() string { return stepText(a.Step, a.NoEffect) }

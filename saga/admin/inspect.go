@@ -110,11 +110,7 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 	}
 	b := &pgx.Batch{}
 	r.queueFacts(b)
-	history := historySQL
-	if slices.ContainsFunc(r.progress.Steps, func(s flow.Step) bool { return r.isItem(s.Name) }) {
-		history = itemHistorySQL
-	}
-	b.Queue(r.sql(history), r.row.saga, key, r.row.run, maxEntries).Query(r.scanHistory)
+	r.queueHistory(b)
 	b.Queue(r.sql(actionsSQL), r.row.saga, key, r.row.run).Query(r.scanActions)
 	if err := r.tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
@@ -127,6 +123,15 @@ func (r *inspection) queueFacts(b *pgx.Batch) {
 	b.Queue(r.sql(commandsSQL), r.row.saga, r.row.key, r.row.run, maxCommands, maxItemCommands).Query(r.scanCommands)
 	names := timers.Prefix(flow.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
 	b.Queue(r.sql(timersSQL), store.TimerQueue(r.row.saga), names.First, names.End, maxTimersRead).Query(r.scanTimers)
+}
+
+// queueHistory needs the instance's row.
+func (r *inspection) queueHistory(b *pgx.Batch) {
+	sql := historySQL
+	if slices.ContainsFunc(r.progress.Steps, func(s flow.Step) bool { return r.isItem(s.Name) }) {
+		sql = itemHistorySQL
+	}
+	b.Queue(r.sql(sql), r.row.saga, r.row.key, r.row.run, maxEntries).Query(r.scanHistory)
 }
 
 func (r *inspection) scanRow(row pgx.Row) error {
@@ -234,13 +239,13 @@ SELECT k.* FROM (
 
 func (r *inspection) scanActions(rows pgx.Rows) (err error) {
 	r.actions, err = bulk.Collect(rows, func(a *ActionInfo) []any {
-		return []any{&a.Plan, &a.Action, &a.Step, &a.Actor, &a.Reason, &a.State, &a.Result, &a.At, &a.DoneAt}
+		return []any{&a.Plan, &a.Action, &a.Step, &a.Actor, &a.Reason, &a.State, &a.Result, &a.At, &a.DoneAt, &a.NoEffect}
 	})
 	return err
 }
 
 const actionsSQL = `
 SELECT p.plan, p.action, p.step, p.actor, p.reason, CASE WHEN i.state = 'open' AND p.state = 'cancelled' THEN 'cancelled' ELSE i.state END,
-       i.result, p.created_at, i.done_at
+       i.result, p.created_at, i.done_at, ` + noEffectSQL + `
   FROM {schema}.saga_plan_items i JOIN {schema}.saga_plans p ON p.plan = i.plan
  WHERE i.key = $2 AND i.run = $3 AND p.saga = $1 ORDER BY p.created_at, p.plan LIMIT 100`

@@ -61,6 +61,9 @@ type CommandInfo struct {
 	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
 	Letter     uuid.UUID   `json:"letter,omitzero"`     // the relay's dead letter that blocks it
 
+	// Answer is "refused" or "failed" if the command was executed, and an event or an operator then gave its step that result.
+	Answer string `json:"answer,omitempty"`
+
 	// WaitsFor is set if the command is known to wait: for a free "worker", an "earlier" command of its target, a
 	// "retry", the retry "budget", an open circuit "breaker", a "limit", the end of a "pause" of its type, a process with
 	// its "handler", its "receiver", or its suspended "tenant". Ahead is the ID of that earlier command.
@@ -141,6 +144,25 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 		return c, err
 	})
 	return err
+}
+
+// addAnswers sets [CommandInfo.Answer]. An entry of the history concerns the command that its step had sent last.
+func (r *inspection) addAnswers(commands []CommandInfo) {
+	sentLater := map[string]int{}
+	for _, h := range slices.Backward(r.history) {
+		switch {
+		case h.Kind == "sent":
+			sentLater[h.Step]++
+		case (h.Kind == "refused" || h.Kind == "failed") && (h.Event != uuid.Nil || h.Actor != "") && r.step(h.Step) != nil:
+			intent := r.step(h.Step).Intent - sentLater[h.Step]
+			n := slices.IndexFunc(commands, func(c CommandInfo) bool {
+				return c.Step == h.Step && c.Direction == string(flow.Do) && c.Intent == intent
+			})
+			if n >= 0 && commands[n].Where == WhereDone {
+				commands[n].Answer = h.Kind
+			}
+		}
+	}
 }
 
 // qualifyReason rewords the dispatcher's statement that it did not execute a command. That statement covers only the
@@ -297,6 +319,9 @@ func (c CommandInfo) WhereText(now time.Time) string {
 		}
 		return "has been running since " + formatSince(c.StartedAt, now)
 	case WhereDone:
+		if c.Answer != "" {
+			return "was executed" + at(c.FinishedAt) + ", and answered as " + c.Answer
+		}
 		return "was executed" + at(c.FinishedAt)
 	case WhereRefused:
 		return "was refused" + at(c.FinishedAt) + why

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -19,34 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
-
-// Summary describes one instance in the result of [List].
-type Summary struct {
-	Saga    string `json:"saga"`
-	Key     string `json:"key"`
-	Run     int    `json:"run"`
-	Version int    `json:"version"`
-	Kind    string `json:"kind"`
-	State   string `json:"state"`
-	// Stuck is as in [Explanation]. Reasons lists all problems, most specific first. Reason, Step, Text and StuckSince
-	// describe the main problem. A pause is the main problem only if nothing else blocks the instance.
-	Stuck      bool      `json:"stuck"`
-	Reasons    []string  `json:"reasons,omitempty"`
-	Reason     string    `json:"reason,omitempty"`
-	Step       string    `json:"step,omitempty"`
-	Text       string    `json:"text,omitempty"`
-	StuckSince time.Time `json:"stuck_since,omitzero"`
-	Letter     uuid.UUID `json:"-"` // the dead letter of the main problem, or zero
-	PausedAt   time.Time `json:"paused_at,omitzero"`
-	Awaits     string    `json:"awaits,omitempty"`
-	StartedAt  time.Time `json:"started_at"`
-	ChangedAt  time.Time `json:"changed_at"`
-	EndedAt    time.Time `json:"ended_at,omitzero"`
-	// Outcome is one of the Outcome constants once the instance has ended. OutcomeStep names the step of a refusal or a
-	// fault, without its item. It is empty if a flow has compensated after an event or a timer.
-	Outcome     string `json:"outcome,omitempty"`
-	OutcomeStep string `json:"outcome_step,omitempty"`
-}
 
 // Page is one page of [List].
 type Page struct {
@@ -106,21 +77,7 @@ func (l *listing) listOrdered(ctx context.Context, after *listCursor) (page Page
 	if page.Sagas, page.Next, err = bulk.ReadPage(rows, l.filter.Limit, (*Summary).targets, l.filter.cursorAt); err != nil {
 		return page, err
 	}
-	var found []candidate
-	for _, s := range page.Sagas {
-		if s.EndedAt.IsZero() || len(l.allDeadLetters) > 0 { // only dead letters can affect an ended instance
-			found = append(found, candidate{instanceID: instanceID{s.Key, s.Run}})
-		}
-	}
-	if err := l.inspectAll(ctx, found); err != nil {
-		return page, err
-	}
-	for n, s := range page.Sagas {
-		if r := l.inspected[instanceID{s.Key, s.Run}]; r != nil {
-			page.Sagas[n] = r.summary()
-		}
-	}
-	return page, nil
+	return page, l.describeAll(ctx, page.Sagas)
 }
 
 // pageSQL returns the statement and the arguments for the page that follows a cursor.
@@ -151,17 +108,6 @@ func (f Filter) cursorAt(s Summary) listCursor {
 		c.Key = f.ownBound(s.Key)
 	}
 	return c
-}
-
-const summaryColumns = `s.saga, s.key, s.run, s.version, s.kind, s.state, s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.awaits,
-       s.started_at, s.changed_at, s.ended_at, s.stuck <> '', CASE WHEN s.stuck <> '' THEN ARRAY[s.stuck] END, ` + flow.OutcomeSQL
-
-// targets returns the scan destinations for summaryColumns.
-func (s *Summary) targets() []any {
-	return []any{
-		&s.Saga, &s.Key, &s.Run, &s.Version, &s.Kind, &s.State, &s.Reason, &s.Step, &s.Text, &s.StuckSince, &s.PausedAt, &s.Awaits,
-		&s.StartedAt, &s.ChangedAt, &s.EndedAt, &s.Stuck, &s.Reasons, outcomeTarget{s},
-	}
 }
 
 // instanceID identifies one run of an instance within its saga.

@@ -171,40 +171,17 @@ func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 	if err := l.tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
+	b = &pgx.Batch{}
 	for _, r := range loaded {
 		if err := r.locateCommands(ctx); err != nil {
 			return err
 		}
 		r.matchDeadLetters()
-	}
-	return nil
-}
-
-func (r *inspection) summary() Summary {
-	i := r.row
-	s := Summary{
-		Saga: i.saga, Key: i.key, Run: i.run, Version: i.version, Kind: i.kind, State: i.state, PausedAt: i.pausedAt, Awaits: r.awaits(),
-		StartedAt: i.startedAt, ChangedAt: i.changedAt, EndedAt: i.endedAt,
-	}
-	s.setOutcome(flow.OutcomeOf(flow.State(i.state), r.progress.Extra))
-	all := r.problems()
-	for _, p := range all {
-		if !slices.Contains(s.Reasons, p.Reason) {
-			s.Reasons = append(s.Reasons, p.Reason)
+		if state := flow.State(r.row.state); state == flow.Compensating || state == flow.Compensated { // the history has the cause
+			r.queueHistory(b)
 		}
 	}
-	// A pause is the main reason only if nothing else blocks the instance.
-	n := slices.IndexFunc(all, func(p Problem) bool { return isBlocking(p) && p.Reason != ReasonPaused })
-	if n < 0 {
-		n = mainProblem(all)
-	}
-	if n >= 0 {
-		p := all[n]
-		s.Reason, s.Step, s.Text, s.StuckSince = p.Reason, p.Step, p.Text, p.Since
-		s.Letter = p.Letter
-	}
-	s.Stuck = slices.ContainsFunc(all, isBlocking)
-	return s
+	return l.tx.SendBatch(ctx, b).Close()
 }
 
 // ago returns the time d before the snapshot.

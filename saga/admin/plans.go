@@ -23,6 +23,8 @@ type Plan struct {
 	Step   string    `json:"step,omitempty"`
 	Actor  string    `json:"actor"`
 	Reason string    `json:"reason"`
+	// NoEffect reports an answer which says that the step had no effect.
+	NoEffect bool `json:"no_effect,omitempty"`
 	// Selection is the text of the [Selection].
 	Selection string `json:"selection"`
 	State     string `json:"state"` // "running", "done", "cancelled"
@@ -49,6 +51,19 @@ type PlanItem struct {
 	Run    int    `json:"run"`
 	Result string `json:"result"` // the reason for the refusal
 }
+
+// StepText returns Step, with a note if the action says that it had no effect.
+func (p Plan) StepText() string { return stepText(p.Step, p.NoEffect) }
+
+func stepText(step string, noEffect bool) string {
+	if noEffect {
+		return step + " (it had no effect)"
+	}
+	return step
+}
+
+// noEffectSQL reads the first field of the [store.PlanArguments] of a plan p, without parsing their payload.
+const noEffectSQL = `position('{"refused":true'::bytea IN p.arguments) = 1`
 
 // Left returns the number of unprocessed instances.
 func (p Plan) Left() int { return max(p.Items-p.Done-p.Refused, 0) }
@@ -93,7 +108,7 @@ func Plans(ctx context.Context, db DB, saga string, onlyRunning bool, options ..
 
 var planSelectSQL = `
 SELECT p.plan, p.saga, p.action, p.step, p.actor, p.reason, p.selection, p.state, p.items, p.done, p.refused, p.rate, p.created_at, p.ended_at,
-       p.ended_by, p.ended_why,
+       p.ended_by, p.ended_why, ` + noEffectSQL + `,
        (SELECT g.leased > 0 FROM (` + registry.SummarySQL(registry.SagaConsumerSQL("p.saga"), "1") + `) g)
        OR (SELECT g.leased > 0 FROM (` + registry.SummarySQL(registry.SagaRepliesSQL("p.saga"), "1") + `) g)
   FROM {schema}.saga_plans p`
@@ -104,7 +119,7 @@ SELECT i.key, i.run, i.result FROM {schema}.saga_plan_items i WHERE i.plan = $1 
 func scanPlan(row pgx.Row) (p Plan, err error) {
 	var live bool
 	err = row.Scan(bulk.Into(&p.ID, &p.Saga, &p.Action, &p.Step, &p.Actor, &p.Reason, &p.Selection, &p.State, &p.Items, &p.Done, &p.Refused, &p.Rate,
-		&p.CreatedAt, &p.EndedAt, &p.EndedBy, &p.EndedWhy, &live)...)
+		&p.CreatedAt, &p.EndedAt, &p.EndedBy, &p.EndedWhy, &p.NoEffect, &live)...)
 	if p.Running() && !live {
 		p.Waits = "no process runs the manager of " + p.Saga
 	}

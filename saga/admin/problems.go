@@ -228,10 +228,11 @@ func (r *inspection) retries() []Problem {
 		if f == (flow.Failure{}) || r.awaitsUndo(s) || s.ReplacesUndo() {
 			continue
 		}
-		prefix, failed := "", f.Attempts
+		prefix, direction := "", flow.Do
 		if f.Undo {
-			prefix = "the undo of "
+			prefix, direction = "the undo of ", flow.Undo
 		}
+		failed := r.countAttempts(s, direction).Failed
 		p := Problem{
 			Reason: ReasonRetrying, Step: s.Name, Since: cmp.Or(f.Since, s.SentAt),
 			Text: fmt.Sprintf("%s%s has failed %s", prefix, sanitize(s.Name, 100), formatTimes(failed)),
@@ -270,6 +271,10 @@ func (r *inspection) commandRetries() []Problem {
 	return all
 }
 
+// describeRetry counts all failed attempts of the command's step, including those of its earlier commands.
 func (r *inspection) describeRetry(c CommandInfo) string {
+	if s := r.step(c.Step); s != nil {
+		c.Failures = max(c.Failures, r.countAttempts(*s, flow.Direction(c.Direction)).Failed)
+	}
 	return describeCommand(c) + " " + c.WhereText(r.now)
 }

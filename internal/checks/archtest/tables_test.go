@@ -36,7 +36,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/ops/browse": {reads: "command_types erasures event_tags events failed_commands letters operations outbox outbox_tails outcomes queued_commands redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
 	"internal/dispatch/commandadmin": {
-		reads: "command_lanes command_types operations outbox outcomes queued_commands saga_commands",
+		reads: "command_lanes command_types operations outbox outcomes queued_commands saga_commands saga_history",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
 	"internal/worker/progress": {reads: "consumers failed_commands outbox_tails parked projection_pending projection_versions segments"},

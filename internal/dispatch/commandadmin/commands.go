@@ -54,6 +54,8 @@ type Command struct {
 	Tenant string `json:"tenant,omitempty"`
 	// State is Queued, Running or Failed. A finished command is done, refused, expired, cancelled or dismissed.
 	State string `json:"state"`
+	// Answer is "refused" or "failed" if a saga's command is done, and an event or an operator then gave its step that result.
+	Answer string `json:"answer,omitempty"`
 	// WaitsFor is set while the command is unfinished and does not run.
 	WaitsFor Cause  `json:"waits_for,omitempty"`
 	Code     string `json:"code,omitempty"`
@@ -81,7 +83,7 @@ type Command struct {
 }
 
 func (c *Command) scanTargets() []any {
-	return []any{&c.ID, &c.Type, &c.Target, &c.State, &c.Code, &c.Error, &c.Attempts, &c.Saga, &c.SagaKey, &c.CorrelationID, &c.Requested,
+	return []any{&c.ID, &c.Type, &c.Target, &c.State, &c.Answer, &c.Code, &c.Error, &c.Attempts, &c.Saga, &c.SagaKey, &c.CorrelationID, &c.Requested,
 		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.stored, &c.keyUsed, &c.pastDeadline, &c.Tenant,
 		&c.WaitsFor}
 }
@@ -204,6 +206,16 @@ func (a Admin) exec(ctx context.Context, sql string, args ...any) error {
 	return err
 }
 
+// AnswerSQL is [Command.Answer] for a row s of the table saga_commands, or null. An entry of the history concerns the
+// command that its step had sent last.
+const AnswerSQL = `(
+  SELECT h.kind FROM {schema}.saga_history h
+   WHERE s.state = 'done' AND s.direction = 'do' AND h.saga = s.saga AND h.key = s.key AND h.run = s.run AND h.step = s.step
+     AND h.kind IN ('refused', 'failed') AND (h.event IS NOT NULL OR h.actor <> '')
+     AND s.intent = (SELECT count(*) FROM {schema}.saga_history x
+                      WHERE x.saga = h.saga AND x.key = h.key AND x.run = h.run AND x.entry < h.entry AND x.step = h.step AND x.kind = 'sent')
+   ORDER BY h.entry LIMIT 1)`
+
 const (
 	checkpointSQL = `coalesce(` + registry.DispatcherCheckpointSQL + `, 0)`
 
@@ -242,7 +254,7 @@ var (
 	targetSQL = `coalesce(nullif(` + tenantsql.TrimKeySQL(`(CASE WHEN `+tenantsql.HasTenantsSQL+` THEN m.tenant END)`, "m.key") + `, m.id::text), '')`
 
 	// In columnsSQL, the tenant of a finished command is only known from its saga or its operation.
-	columnsSQL = `m.id::text, m.type, ` + targetSQL + `, ` + stateSQL + `,
+	columnsSQL = `m.id::text, m.type, ` + targetSQL + `, ` + stateSQL + `, coalesce(` + AnswerSQL + `, ''),
        coalesce(o.code, s.code, ''), coalesce(o.reason, s.reason, ''), greatest(o.failures, m.attempts),
        coalesce(s.saga, ''), CASE WHEN s.run > 0 THEN s.key ELSE '' END, m.correlation_id,
        CASE WHEN m.cancelled THEN 'cancel'

@@ -3,7 +3,6 @@ package browse
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -12,17 +11,15 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
 const (
-	maxMatches   = 100 // of each kind
-	maxPrefixed  = 20
-	maxExplained = 20   // saga instances
-	maxSearch    = 2000 // bytes
+	maxMatches  = 100 // of each kind
+	maxPrefixed = 20
+	maxSearch   = 2000 // bytes
 )
 
 // Saga is one run of a saga instance.
@@ -30,56 +27,38 @@ type Saga struct {
 	Name string `json:"saga"`
 	Key  string `json:"key"`
 	Run  int    `json:"run"`
-	// State is "stuck", "paused" or the stored state.
-	State string `json:"state"`
-	// Detail says why the instance is stuck or paused, or which input it awaits.
-	Detail        string    `json:"detail,omitempty"`
+	// State and Detail are the Status and the Detail of Summary.
+	State         string    `json:"state"`
+	Detail        string    `json:"detail,omitempty" db:"-"`
 	CorrelationID string    `json:"correlation_id"`
 	StartedBy     string    `json:"started_by"`
 	ChangedAt     time.Time `json:"changed_at"`
 
 	// Start is not set in a trace, or if the event has been deleted.
-	Start StartEvent `json:"start,omitzero" db:"-"`
+	Start   StartEvent    `json:"start,omitzero" db:"-"`
+	Summary admin.Summary `json:"-" db:"-"`
 }
 
-const sagaColumns = `s.saga, s.key, s.run,
-       CASE WHEN s.stuck <> '' THEN 'stuck' WHEN s.paused_at IS NOT NULL THEN 'paused' ELSE s.state END,
-       CASE WHEN s.stuck <> '' THEN concat_ws(': ', nullif(s.stuck_step, ''), coalesce(nullif(s.stuck_text, ''), s.stuck))
-            WHEN s.paused_at IS NOT NULL THEN s.paused_why ELSE s.awaits END,
-       s.correlation_id, s.started_by::text, s.changed_at`
+const sagaColumns = `s.saga, s.key, s.run, s.state, s.correlation_id, s.started_by::text, s.changed_at`
 
-// sagas runs a query of sagaColumns, and calls [Reader.markStuck].
-func (r Reader) sagas(ctx context.Context, sql string, args ...any) ([]Saga, error) {
-	found, err := collect[Saga]("sagas", r.query(ctx, sql, args...))
-	if err == nil {
-		_, err = r.markStuck(ctx, found)
+// summarize says where each of the sagas stands.
+func (r Reader) summarize(ctx context.Context, sagas []Saga) error {
+	keys, runs := map[string][]string{}, map[string][]int{}
+	for _, s := range sagas {
+		keys[s.Name] = append(keys[s.Name], s.Key)
+		runs[s.Name] = append(runs[s.Name], s.Run)
 	}
-	return found, err
-}
-
-// markStuck marks the instances that are stuck although their rows do not say so. It reports whether they were too many
-// to check all.
-func (r Reader) markStuck(ctx context.Context, sagas []Saga) (unchecked bool, _ error) {
-	db, canExplain := r.DB.(admin.DB)
-	explained := 0
-	for n := range sagas {
-		s := &sagas[n]
-		if state := flow.State(s.State); !canExplain || state != flow.Running && state != flow.Compensating {
-			continue
+	for name := range keys {
+		found, err := admin.Summarize(tenancy.Replace(ctx, ""), r.DB.(admin.DB), name, keys[name], runs[name], admin.InSchema(r.Schema))
+		if err != nil {
+			return err
 		}
-		if explained++; explained > maxExplained {
-			return true, nil
-		}
-		e, err := admin.Explain(tenancy.Replace(ctx, ""), db, s.Name, s.Key, admin.InSchema(r.Schema), admin.OfRun(s.Run))
-		if err != nil && !errors.Is(err, admin.ErrNoInstance) {
-			return false, err
-		}
-		if e.Stuck {
-			s.State = "stuck"
-			s.Detail = e.Reason // the text may quote the error of a dead letter
+		for _, summary := range found {
+			s := &sagas[slices.IndexFunc(sagas, Saga{Name: name, Key: summary.Key, Run: summary.Run}.isRun)]
+			s.Summary, s.State, s.Detail = summary, summary.Status, summary.Detail()
 		}
 	}
-	return false, nil
+	return nil
 }
 
 // DeadLetter is an open dead letter.

@@ -145,10 +145,7 @@ func (r Reader) describeSagas(ctx context.Context, m *Matches) error {
 	for i, start := range starts {
 		m.Sagas[i].Start = start
 	}
-	unchecked, err := r.markStuck(ctx, m.Sagas)
-	if unchecked {
-		m.addGap("Only the first %d unfinished sagas were checked for overdue work. Open one of the others to check it.", maxExplained)
-	}
+	err = r.summarize(ctx, m.Sagas)
 	rank := map[string]int{"stuck": -2, "paused": -1}
 	slices.SortStableFunc(m.Sagas, func(a, b Saga) int {
 		return cmp.Or(cmp.Compare(rank[a.State], rank[b.State]), cmp.Compare(a.Start.Stream, b.Start.Stream), cmp.Compare(a.Start.Version, b.Start.Version))

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -225,7 +226,10 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 			hasEvents[n.CausationID] = true
 		}
 	}
-	sagas, err := r.sagas(ctx, traceSagasSQL, ids, distinct(keys), t.ID)
+	sagas, err := collect[Saga]("sagas", r.query(ctx, traceSagasSQL, ids, distinct(keys), t.ID))
+	if err == nil {
+		err = r.summarize(ctx, sagas)
+	}
 	if err != nil {
 		return err
 	}
@@ -280,7 +284,7 @@ SELECT ` + sagaColumns + ` FROM n,
 	// A reactor has no instance: the key of its commands is the ID of their event.
 	traceCommandsSQL = `
 SELECT DISTINCT c.command::text, coalesce(s.started_by::text, c.key), c.type, c.target, c.sent_at,
-       c.saga, c.key, c.run, c.step, c.direction, c.state, c.reason
+       c.saga, c.key, c.run, c.step, c.direction, coalesce((SELECT ` + commandadmin.AnswerSQL + ` FROM (SELECT c.*) s), c.state), c.reason
   FROM (SELECT c.* FROM ` + commandsByID + `
         UNION ALL
         (SELECT c.* FROM unnest($2::text[], $3::text[], $4::int[]) i(saga, key, run),
