@@ -204,10 +204,11 @@ func (a *action) attachAnswer(in *input) (err error) {
 		},
 		RecordedAt: a.Now.UTC(),
 	}
-	if a.args.Type == flow.ResultAnswer && !slices.Contains(a.inst.machine.Types(), a.args.Type) {
-		return nil // the machine decodes the result of a call
-	}
 	in.Payload, err = a.inst.machine.Decode(*in.Action.Event)
+	if errors.Is(err, eventstore.ErrUnknownType) || a.args.Type == flow.ResultAnswer && !slices.Contains(a.inst.machine.Types(), a.args.Type) {
+		in.Payload = nil
+		return nil // the machine decodes the result of a call, or says which events it takes
+	}
 	return err
 }
 
