@@ -16,15 +16,13 @@ import (
 // logDropsTimeout is short, because a test may have made its database unavailable.
 const logDropsTimeout = 2 * time.Second
 
-// FailOnDrops makes the test fail, at its end, if a saga has dropped an answer. By
-// default that is only logged. An answer whose key still has no instance then counts as dropped. Config.Accept
-// exempts a saga that drops events on purpose. The findings saga-command-repeated and saga-effect-left fail no test.
+// FailOnDrops makes the test fail, at its end, if a saga has dropped an answer. By default that is only logged. An
+// answer whose key still has no instance then counts as dropped. Config.Accept exempts a saga that drops answers on purpose.
 func (a *App) FailOnDrops(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
 		t.Helper()
-		exempt := []string{flow.CodeCommandRepeated, flow.CodeEffectLeft}
-		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf, exempt...), a.failForEarlyAnswers(t)); err != nil {
+		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf), a.failForEarlyAnswers(t)); err != nil {
 			t.Errorf("daybooktest: FailOnDrops: %v", err)
 		}
 	})
@@ -54,13 +52,13 @@ func (a *App) logDrops(t testing.TB) {
 	t.Cleanup(func() { _ = a.reportDrops(logDropsTimeout, t.Logf) })
 }
 
-func (a *App) reportDrops(timeout time.Duration, report func(format string, args ...any), exemptCodes ...string) error {
+func (a *App) reportDrops(timeout time.Duration, report func(format string, args ...any)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	//lint:ignore SA1019 Describe is deprecated only for applications.
 	found, err := sagadrops.Findings(ctx, a.Pool, a.Describe().Schema)
 	for _, f := range found {
-		if !f.Accepted && !slices.Contains(exemptCodes, f.Code) {
+		if !f.Accepted {
 			report("daybooktest: %v", f)
 		}
 	}

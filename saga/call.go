@@ -23,7 +23,7 @@ type Invocation struct {
 	// Undoes is set for an undo. It is the Key of the call to compensate, or the command's ID if the step is a [Send].
 	Undoes string
 	// Item is the key of the item in a step with [Step.Each], for its call and its undo. In another step of a [Child], it
-	// is the key of the child.
+	// is the key of the child. In a [Flow], it is the [Item] of the call.
 	Item string
 }
 

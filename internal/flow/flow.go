@@ -118,8 +118,6 @@ type Step struct {
 
 	// Outlives is set if the reaction that ended a flow sent the step's latest command. The ending leaves it open.
 	Outlives bool `json:"outlives,omitempty"`
-	// Unheard is set if a flow ended as compensated without an undo of the command, whose reply or event may still come.
-	Unheard bool `json:"unheard,omitempty"`
 
 	// Item is the item of a flow's command or call, if it has one.
 	Item string `json:"item,omitempty"`
@@ -337,12 +335,8 @@ type Effects struct {
 	Ignored int
 	// Unmatched describes an event that the instance has missed, and the remedy; see [StreamWatcher].
 	Unmatched string
-	// NotUndone names the commands of a flow that may have left an effect; see [EffectLeft].
-	NotUndone []string
 	// Strays lists the answers whose item or child the instance does not run; see [AnswerStray].
 	Strays []Stray
-	// Guesses lists what the reaction has decided without a declaration.
-	Guesses []GuessAt
 	// Result is the result of a saga.Call that the reaction folded into the state, for [CheckCopies].
 	Result any
 }

@@ -49,11 +49,6 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	s.checkCopies(method, in, i.Data, fx.Commands)
 	s.instance = decoded
 	s.applyEffects(fx)
-	for _, name := range fx.NotUndone {
-		f := flow.EffectLeft.Finding(s.def.Name(), 1, name)
-		s.t.Logf("sagatest: %s: %s: %s", method, f.Cause, f.Remedy)
-	}
-	s.logGuesses(method, fx.Guesses)
 	if fx.Ignored > 0 {
 		s.holdIgnored(in)
 	}

@@ -42,7 +42,6 @@ type Scenario struct {
 	elapsed     []string                  // the new timers whose time may have passed
 	held        []heldEvent               // in order of arrival
 	failOnDrops bool
-	guessed     []flow.GuessAt // those that were logged
 
 	unchecked    []flow.Command // sent, and not yet checked by a Then method
 	commandsByID map[uuid.UUID]*sentCommand

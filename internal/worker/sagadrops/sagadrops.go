@@ -26,22 +26,6 @@ type Kind struct {
 	Accepted bool
 }
 
-// key returns the columns cause and type of a count. A guess has the cause of [flow.EffectLeft] there, and its own before
-// the step, as in "repeated/tell". The previous release takes an unknown cause for a loss, and its checks would fail.
-func (k Kind) key() (cause, eventType string) {
-	if k.Cause.IsGuess() {
-		return string(flow.EffectLeft), string(k.Cause) + "/" + k.Type
-	}
-	return string(k.Cause), k.Type
-}
-
-// countsSQL is the table with [Kind.key] reversed. The name of a flow's command has no slash.
-const countsSQL = `(
-SELECT saga, routing, count, accepted, dropped_at, cause AS stored_cause, type AS stored_type,
-       CASE WHEN guess THEN split_part(type, '/', 1) ELSE cause END AS cause,
-       CASE WHEN guess THEN substr(type, strpos(type, '/') + 1) ELSE type END AS type
-  FROM {schema}.saga_drops, LATERAL (SELECT cause = '` + string(flow.EffectLeft) + `' AND strpos(type, '/') > 0) g(guess))`
-
 // Add queues a statement that counts one event for each element of dropped, if there is any.
 func Add(b *pgx.Batch, schema, saga string, dropped []Kind) {
 	if len(dropped) == 0 {
@@ -50,9 +34,8 @@ func Add(b *pgx.Batch, schema, saga string, dropped []Kind) {
 	var causes, types, routings []string
 	var accepted []bool
 	for _, d := range dropped {
-		cause, eventType := d.key()
-		causes = append(causes, cause)
-		types = append(types, eventType)
+		causes = append(causes, string(d.Cause))
+		types = append(types, d.Type)
 		routings = append(routings, d.Routing)
 		accepted = append(accepted, d.Accepted)
 	}
@@ -71,7 +54,7 @@ SELECT $1, u.cause, u.type, u.routing, u.accepted, count(*)
 
 // List returns the kinds of a saga's counts, in the order of their keys.
 func List(ctx context.Context, db pgsql.DB, schema, saga string) ([]Kind, error) {
-	const sql = `SELECT cause, type, routing, accepted FROM ` + countsSQL + ` d WHERE saga = $1 ORDER BY stored_cause, stored_type`
+	const sql = `SELECT cause, type, routing, accepted FROM {schema}.saga_drops WHERE saga = $1 ORDER BY cause, type`
 	rows, _ := db.Query(ctx, pgsql.Expand(sql, schema), saga)
 	kinds, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Kind])
 	if err != nil {
@@ -85,12 +68,11 @@ func List(ctx context.Context, db pgsql.DB, schema, saga string) ([]Kind, error)
 func Review(ctx context.Context, tx pgx.Tx, schema, saga string, stored []Kind, current func(flow.DropCause, string) Kind) (err error) {
 	const where = ` WHERE saga = $1 AND cause = $2 AND type = $3`
 	for _, was := range stored {
-		cause, eventType := was.key()
 		switch now := current(was.Cause, was.Type); {
 		case now.Routing != was.Routing:
-			_, err = tx.Exec(ctx, pgsql.Expand(`DELETE FROM {schema}.saga_drops`+where, schema), saga, cause, eventType)
+			_, err = tx.Exec(ctx, pgsql.Expand(`DELETE FROM {schema}.saga_drops`+where, schema), saga, was.Cause, was.Type)
 		case now.Accepted != was.Accepted:
-			_, err = tx.Exec(ctx, pgsql.Expand(`UPDATE {schema}.saga_drops SET accepted = $4`+where, schema), saga, cause, eventType, now.Accepted)
+			_, err = tx.Exec(ctx, pgsql.Expand(`UPDATE {schema}.saga_drops SET accepted = $4`+where, schema), saga, was.Cause, was.Type, now.Accepted)
 		}
 		if err != nil {
 			return fmt.Errorf("update the dropped events of saga %q: %w", saga, err)
@@ -100,8 +82,8 @@ func Review(ctx context.Context, tx pgx.Tx, schema, saga string, stored []Kind, 
 }
 
 var findingsSQL = `
-SELECT d.saga, d.cause, sum(d.count)::bigint, array_agg(d.type ORDER BY d.type), bool_and(d.accepted), max(d.dropped_at)
-  FROM ` + countsSQL + ` d
+SELECT d.saga, d.cause, sum(d.count)::bigint, array_agg(d.type ORDER BY d.type), bool_and(d.accepted)
+  FROM {schema}.saga_drops d
  WHERE d.dropped_at > now() - $1::interval AND NOT ` + registry.SagaRetiredSQL(registry.SagaConsumerSQL("d.saga"), "1") + `
  GROUP BY d.saga, d.cause ORDER BY d.saga, d.cause`
 
@@ -114,14 +96,8 @@ func Findings(ctx context.Context, db pgsql.DB, schema string) ([]finding.Findin
 		var count int64
 		var types []string
 		var accepted bool
-		var last time.Time
-		err := row.Scan(&saga, &cause, &count, &types, &accepted, &last)
+		err := row.Scan(&saga, &cause, &count, &types, &accepted)
 		f := cause.Finding(saga, count, types...)
-		if cause.IsGuess() { // a corrected handler or function changes no definition, so its suspicion stays
-			f.Cause += "; this last happened at " + last.UTC().Format(time.RFC3339)
-			f.Remedy += fmt.Sprintf("; after a fix, this stays listed until the saga has a new Version, you accept it, "+
-				"or %d days have passed since it last happened", keep/(24*time.Hour))
-		}
 		f.Accepted = accepted
 		return f, err
 	})

@@ -21,10 +21,7 @@ const (
 	dropLogInterval = time.Minute
 )
 
-// maxGuessLines limits the steps whose guesses a process logs for one saga, because a flow can make up any number of names.
-const maxGuessLines = 200
-
-// drop is an event that has had no effect, although it is no duplicate, or the use of a guess that is counted.
+// drop is an event that has had no effect, although it is no duplicate.
 type drop struct {
 	sagadrops.Kind
 	key   string
@@ -82,7 +79,6 @@ func (sg *Saga) accepts(f finding.Finding) bool {
 type dropLog struct {
 	mu      sync.Mutex
 	byCause map[flow.DropCause]dropTally
-	guessed map[flow.GuessAt]bool
 }
 
 type dropTally struct {
@@ -107,27 +103,10 @@ func (l *dropLog) add(cause flow.DropCause, now time.Time) (count int64, due boo
 	return tally.count, due
 }
 
-// addGuess reports whether the use of a guess is the first for its step, and so is to be logged.
-func (l *dropLog) addGuess(use flow.GuessAt) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.guessed[use] || len(l.guessed) >= maxGuessLines {
-		return false
-	}
-	if l.guessed == nil {
-		l.guessed = map[flow.GuessAt]bool{}
-	}
-	l.guessed[use] = true
-	return true
-}
-
 // logDrops logs the drops of a committed transaction.
 func (sg *Saga) logDrops(drops []drop) {
 	for _, d := range drops {
 		count, due := sg.dropLog.add(d.Cause, time.Now())
-		if d.Cause.IsGuess() {
-			count, due = 1, sg.dropLog.addGuess(d.Cause.At(d.Type))
-		}
 		if due && !d.Accepted {
 			finding.Log(sg.log.With("key", d.key, "event", d.event), d.Cause.Finding(sg.name, count, d.Type))
 		}

@@ -223,16 +223,6 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 	t.counts[Reactions]++
 	t.results = append(t.results, fx.Ended...)
 	t.counts[Ignored] += int64(fx.Ignored)
-	for _, g := range fx.Guesses {
-		if g.Counted != "" {
-			t.drops = append(t.drops, drop{t.dropKind(g.Counted, g.Step), inst.Key, inst.Header.StartedBy})
-		} else {
-			t.guesses = append(t.guesses, guess{g, inst.Key})
-		}
-	}
-	for _, name := range fx.NotUndone {
-		t.drops = append(t.drops, drop{t.dropKind(flow.EffectLeft, name), inst.Key, inst.Header.StartedBy})
-	}
 	for _, stray := range fx.Strays {
 		t.drops = append(t.drops, drop{t.dropKind(flow.AnswerStray, stray.Type), inst.Key, stray.Event})
 	}

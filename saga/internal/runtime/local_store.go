@@ -348,7 +348,6 @@ func (a *stepAppend) adopt() {
 	t.results = append(t.results, a.applied.results...)
 	t.held = append(t.held, a.applied.held...)
 	t.drops = append(t.drops, a.applied.drops...)
-	t.guesses = append(t.guesses, a.applied.guesses...)
 	maps.Copy(t.closed, a.applied.closed)
 	executed := map[uuid.UUID]bool{}
 	for _, s := range a.steps {

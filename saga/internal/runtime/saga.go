@@ -83,7 +83,6 @@ type Saga struct {
 	stuckLog      logLimiter
 	unmatchedLog  logLimiter
 	dropLog       dropLog
-	usualGuesses  sync.Map // has each flow.GuessAt that is logged only once
 	keyring       keyring.Finder
 	warnedOfCopy  atomic.Bool
 	warnedOfField atomic.Bool

@@ -41,7 +41,6 @@ type txn struct {
 	stuck   []stuckChange
 	held    []store.HeldEvent
 	drops   []drop
-	guesses []guess
 	results []flow.StepEnd
 	removed int // the number of buffered inputs removed
 	sent    announcement
@@ -137,7 +136,6 @@ func (t *txn) Committed() {
 		t.totals[c].Add(n)
 	}
 	t.logDrops(t.drops)
-	t.logGuesses(t.guesses)
 	t.logStuck(t.stuck)
 	t.countSteps(t.results)
 	if t.appended != nil {
