@@ -23,7 +23,7 @@ const maxStoredResult = 1 << 20
 //
 // The result is stored with the idempotency key, so a duplicate gets the same R. One that has personal fields or exceeds
 // 1 MiB is not stored there. For a duplicate, it is computed again from the stored events, and so is one that has been
-// erased, or was stored without this option or for another R. If the stream has been deleted, a duplicate gets the zero R.
+// erased, or was stored without this option or for another R. If the stream has been deleted, a duplicate gets an error.
 //
 // R must be a type that [eventstore.Msgpack] can store. If the function does not fit the aggregate, the command's
 // registration fails, and Handle returns [ErrMisuse]. So does [Transact]; see daybook.Transaction.
@@ -158,10 +158,7 @@ func (r *repository) firstResult(ctx context.Context, o *returnsOption, id strin
 	if value, err := o.decode(stored); err == nil && len(stored) > 0 && encodesAs(value, stored) {
 		return value, nil
 	}
-	if errors.Is(first.StateErr, eventstore.ErrStreamDeleted) {
-		r.logger().WarnContext(ctx, "aggregate: a duplicate gets the zero result, because its stream has been deleted", "category", r.typ.category)
-		return reflect.Zero(o.result).Interface(), nil
-	} else if first.StateErr != nil {
+	if first.StateErr != nil {
 		return nil, first.StateErr
 	}
 	var recorded []eventstore.RecordedEvent

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
@@ -32,8 +31,8 @@ const (
 // nil if the command has none. It exists for package bus.
 //
 // Deprecated: It only connects Daybook's packages. Use daybook.Transaction.
-func NewTransaction(store Store, result reflect.Type, logger *slog.Logger, set *refusals.Set, opts []HandleOption) (stage.Transaction[*Work], error) {
-	t := &transaction{store: store, logger: logger}
+func NewTransaction(store Store, result reflect.Type, set *refusals.Set, opts []HandleOption) (stage.Transaction[*Work], error) {
+	t := &transaction{store: store}
 	for _, opt := range opts {
 		if opt == nil {
 			return nil, errors.New("an option is nil: remove it")
@@ -58,7 +57,6 @@ func NewTransaction(store Store, result reflect.Type, logger *slog.Logger, set *
 
 type transaction struct {
 	store  Store
-	logger *slog.Logger
 	config handleConfig
 	result *returnsOption // nil without a result
 }
@@ -137,9 +135,6 @@ func (t *transaction) firstResult(ctx context.Context, c *command, first Receipt
 	}
 	value, err := t.computeAgain(ctx, c, first)
 	switch {
-	case errors.Is(err, eventstore.ErrStreamDeleted):
-		t.logger.WarnContext(ctx, "aggregate: a duplicate gets the zero result, because one of its streams has been deleted")
-		return reflect.Zero(t.result.result).Interface(), nil
 	case err != nil:
 		return nil, err
 	case known && contentType == erasedResult && !encodesAs(personal.Erase(value), first.Result):

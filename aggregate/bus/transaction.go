@@ -31,7 +31,7 @@ func (r *registration) addTransaction(b *Bus, store aggregate.Store, result refl
 		result = nil
 	}
 	//lint:ignore SA1019 NewTransaction is deprecated only for applications.
-	execute, err := aggregate.NewTransaction(store, result, b.logger, &b.refusals, opts)
+	execute, err := aggregate.NewTransaction(store, result, &b.refusals, opts)
 	if err != nil {
 		r.fail("%v", err)
 	}

@@ -155,7 +155,9 @@ func TestResultOnEveryRoute(t *testing.T) {
 		mustSend(t, ctx, app.App, "deleted", addRemark{"a"}, "deleted")
 		_, err := app.DeleteStream(ctx, topicType.Stream("deleted"), "test", "test")
 		livetest.Check(t, err)
-		wantResult(t, mustSend(t, ctx, app.App, "deleted", addRemark{"a"}, "deleted").Result, remarkResult{})
+		if _, err := app.Send(ctx, "deleted", addRemark{"a"}, bus.WithKey("deleted")); !errors.Is(err, eventstore.ErrStreamDeleted) {
+			t.Errorf("got %v, want ErrStreamDeleted in place of a zero result", err)
+		}
 	})
 }
 
