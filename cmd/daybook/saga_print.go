@@ -30,6 +30,9 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 			line("", "  %s", c)
 		}
 	}
+	if e.Kind == flow.HeldKind { // it has no state and no steps
+		return w.Flush()
+	}
 	line("state", "%s, version %d, run %d of %d, started %s ago", e.State, e.Version, e.Run, e.Runs, formatAge(e.StartedAt, e.At))
 	steps := slices.Concat(e.Done, e.Now, e.Compensated, e.Other)
 	stepNames := func(listed []admin.StepInfo) string { return describeSteps(listed, steps) }

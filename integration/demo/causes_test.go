@@ -176,6 +176,16 @@ SELECT count(*) = 1 FROM daybook.saga_commands c JOIN daybook.operations o ON o.
 	b.open("command?id=" + livetest.QueryValue[string](t, db, "SELECT command::text FROM daybook.saga_commands WHERE step = 'ship'"))
 	b.see(".heading .badge", "^refused$")
 
+	t.Log("a second start is held, until an operator drops it")
+	record("waiting", saleOpened{})
+	livetest.Until(t, db, "the event is held", "SELECT count(*) = 1 FROM daybook.sagas WHERE kind = 'held'")
+	b.open("sagas?state=stuck")
+	b.click("main tr a", "held:")
+	b.see("#explanation", `An event is held[^]*instance "waiting" was running[^]*Run event`)
+	b.inspect("causes-held")
+	b.act("Drop event", "a duplicate")
+	b.see("#explanation h2", "run or dropped")
+
 	t.Log("the filter stays on other tabs")
 	b.open("sagas?state=all")
 	b.fill("[name=since]", "1d")

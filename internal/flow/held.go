@@ -2,6 +2,9 @@ package flow
 
 import "fmt"
 
+// HeldKind is the kind of the row in the table sagas that stands for a held event. It is stored.
+const HeldKind = "held"
+
 // HoldCause says why a saga holds an event for an operator.
 type HoldCause int
 

@@ -19,7 +19,12 @@ func (r *inspection) sentence(e Explanation) string {
 	if i.runs > 1 {
 		text += fmt.Sprintf(" run %d of %d", i.run, i.runs)
 	}
-	if r.ended() {
+	switch {
+	case i.kind == flow.HeldKind && r.ended():
+		return text + " stood for a held event, which an operator ran or dropped at " + formatTime(i.endedAt) + "."
+	case i.kind == flow.HeldKind:
+		return fmt.Sprintf("%s has been stuck since %s, %s: %s.", text, formatSince(e.Since, r.now), e.Reason, e.Text)
+	case r.ended():
 		return text + r.describeEnd(e) + r.describeLeftOut() + describeCancellation(e) + "."
 	}
 	switch {

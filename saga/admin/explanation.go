@@ -33,7 +33,7 @@ type Explanation struct {
 	Run     int    `json:"run"`
 	Runs    int    `json:"runs"` // the number of runs with this key
 	Version int    `json:"version"`
-	Kind    string `json:"kind"`  // "process", "flow", "after"
+	Kind    string `json:"kind"`  // "process", "flow", "after", or "held" for a held event
 	State   string `json:"state"` // "running", "compensating", "completed", "compensated"
 	// Status is the word under which the instance is shown: "paused", "stuck" or "retrying" if one of them applies, in that
 	// order, and otherwise State.

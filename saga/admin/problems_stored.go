@@ -38,6 +38,8 @@ func (r *inspection) storedProblem(stuck flow.Stuck) Problem {
 	case stuck.Reason == flow.HandlerMissing:
 		p.Text = cmp.Or(p.Text, fmt.Sprintf("no running process has version %d of its definition", r.row.version))
 		p.Remedy = fmt.Sprintf("deploy version %d of %s: it then processes the buffered inputs in order", r.row.version, sanitize(r.row.saga, 100))
+	case r.row.kind == flow.HeldKind:
+		r.offer(&p, "retry to run the event, or cancel to drop it", offered{"retry", ""}, offered{"cancel", ""})
 	case r.inputFails():
 		r.adviseOnInput(&p)
 	case stuck.Reason == flow.CompensationFailed || undoing:

@@ -54,7 +54,7 @@ const holdSQL = `
 WITH held AS (
   INSERT INTO {schema}.sagas (saga, key, run, version, kind, state, stuck, stuck_text, stuck_since, awaits, progress, content_type, data,
          started_by, tenant, correlation_id, entries, held, began, position, started_at, changed_at)
-  SELECT $1::text, $3::text, $4::int, 0, 'held', 'running', '` + flow.DeadLetter + `', $5::text, n.now, 'an operator', '{}', '', '',
+  SELECT $1::text, $3::text, $4::int, 0, '` + flow.HeldKind + `', 'running', '` + flow.DeadLetter + `', $5::text, n.now, 'an operator', '{}', '', '',
          $6::text::uuid, $7::text, coalesce(nullif($8::text, ''), $6), 1, 1, $9::bigint, $9, n.now, n.now
     FROM (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) n
    WHERE (SELECT true FROM {schema}.sagas x WHERE x.saga = $1 AND x.key = $3 LIMIT 1) IS NULL
