@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
@@ -102,7 +103,7 @@ func sagaNewApp(pool *pgxpool.Pool, p sagaProgram, lease time.Duration, afterEff
 	for _, process := range p.Processes {
 		a.Sagas(a.defineProcess(process))
 	}
-	a.Sagas(sagaDefineFlow(false), sagaDefineFlow(true))
+	a.Sagas(sagaDefineFlow(false, p.Planted), sagaDefineFlow(true, p.Planted))
 	return a
 }
 
@@ -119,7 +120,7 @@ func (c sagaDecide) decide(sagaBook) ([]any, error) {
 	switch c.Fate {
 	case sagaRefuses, sagaRefusesLate:
 		return nil, errSagaDeclared
-	case sagaIsSilent:
+	case sagaIsSilent, sagaIsFree:
 		return nil, nil
 	case sagaIsDown:
 		panic(errSagaOutage)
@@ -170,6 +171,9 @@ func (a *sagaApp) charge(ctx context.Context, key, work string, fate sagaFate) e
 	if fate == sagaRefuses {
 		return bus.Refuse("cover", errSagaDeclared)
 	}
+	if a.program.Planted == sagaChangesKeys {
+		key = uuid.NewString()
+	}
 	tag, err := a.pool.Exec(ctx, `INSERT INTO charges (key, work) VALUES ($1, $2) ON CONFLICT DO NOTHING`, key, work)
 	if err != nil {
 		return err
@@ -216,7 +220,7 @@ func sagaFlowName(deaf bool) string {
 	return "payout"
 }
 
-func sagaDefineFlow(deaf bool) saga.Definition {
+func sagaDefineFlow(deaf bool, planted sagaFault) saga.Definition {
 	key := saga.KeyOf(func(e saga.Event[sagaScript]) string { return sagaKeyIf(e.Payload.Deaf == deaf, e.Payload.ID) })
 	flow := saga.Flow[sagaPayout]{
 		Name: sagaFlowName(deaf), Version: 1, Events: sagaEvents,
@@ -229,6 +233,9 @@ func sagaDefineFlow(deaf bool) saga.Definition {
 	}
 	if !deaf {
 		flow.Reactions = append(flow.Reactions, saga.ReactReply(sagaPayout.hear), saga.ReactCancel(sagaPayout.giveUp))
+	}
+	if planted == sagaEndsOverEffects {
+		flow.Notifications = []string{"pay"}
 	}
 	return saga.Define(flow)
 }

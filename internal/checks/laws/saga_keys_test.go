@@ -35,7 +35,7 @@ func (l *sagaKeyLog) charge(ctx context.Context, target string, _ sagaCharge) (b
 	switch {
 	case len(l.keys[target]) > 1:
 		return bus.Reply{}, nil
-	case target == "vague":
+	case target == "vague", target == "refused":
 		return bus.Reply{Refused: true}, errSagaDeclared
 	}
 	return bus.Reply{}, bus.Permanent(errSagaOutage)
@@ -80,7 +80,7 @@ func TestProviderKeyIsTheSameOnlyForTheSameWork(t *testing.T) {
 			sagaCharging("vague", saga.Step[struct{}]{Do: sagaChargeTo("vague"), Undo: sagaChargeTo("undo")}, none),
 			sagaCharging("final", saga.Step[struct{}]{Do: saga.Until(func(struct{}) time.Time { return time.Unix(0, 0) })}, sagaChargeTo("final")),
 			saga.After("delayed", time.Millisecond, sagaEvents, when("delayed"), saga.Unless()),
-			saga.NewReactor("reactor", sagaEvents, when("reactor")))
+			saga.NewReactor("reactor", sagaEvents, when("reactor"), when("refused")))
 		livetest.Check(t, app.Migrate(t.Context()))
 		apptest.Start(t, app)
 		_, err := app.Store().Append(t.Context(), eventstore.To(eventstore.NewStreamID("input", "1"), eventstore.AnyVersion, start))
@@ -95,15 +95,15 @@ func TestProviderKeyIsTheSameOnlyForTheSameWork(t *testing.T) {
 			_, err := admin.Operator{DB: pool, Actor: "test", Reason: "test"}.Retry(t.Context(), admin.Of(name, key), "")
 			livetest.Check(t, err)
 		}
-		livetest.Until(t, pool, "the reactor has a dead letter", `SELECT EXISTS (SELECT FROM daybook.parked WHERE state = 'parked')`)
+		livetest.Until(t, pool, "the reactor has dead letters", `SELECT count(*) = 2 FROM daybook.parked WHERE state = 'parked'`)
 		letters, err := deadletter.New(pool, deadletter.Config{})
 		livetest.Check(t, err)
 		_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-reactor-replies"}), deadletter.Options{Actor: "test"})
 		livetest.Check(t, err)
-		for _, target := range []string{"pivot", "vague", "final", "delayed", "reactor"} {
+		for _, target := range []string{"pivot", "vague", "final", "delayed", "reactor", "refused"} {
 			livetest.Eventually(t, target+" runs again", func() bool { return len(provider.of(target)) > 1 })
 			keys := provider.of(target)
-			if other, taken := seen[keys[0]]; keys[0] != keys[1] || taken && target != "reactor" { // a reactor's work is its event
+			if other, taken := seen[keys[0]]; keys[0] != keys[1] || taken && target != "reactor" && target != "refused" { // a reactor's work is its event
 				t.Errorf("%s has the keys %v, and shares the first with %q; want one key of its own", target, keys, other)
 			}
 			seen[keys[0]] = target
@@ -116,7 +116,7 @@ func TestProviderKeyIsTheSameOnlyForTheSameWork(t *testing.T) {
 
 func TestSagaThatSendsAnUndeclaredHandlerIsRefused(t *testing.T) {
 	for _, def := range []saga.Definition{
-		sagaCharging("process", saga.Step[struct{}]{Do: sagaChargeTo("card"), Pivot: true}, saga.Command[struct{}]{}), sagaDefineFlow(false),
+		sagaCharging("process", saga.Step[struct{}]{Do: sagaChargeTo("card"), Pivot: true}, saga.Command[struct{}]{}), sagaDefineFlow(false, ""),
 	} {
 		pool := pgtest.New(t)
 		app := daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler)})

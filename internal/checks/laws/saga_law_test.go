@@ -174,11 +174,15 @@ func (a *sagaApp) tenant(t *testing.T, n int) context.Context {
 	return t.Context()
 }
 
-func (a *sagaApp) record(ctx context.Context, t *testing.T, id string, event any) eventstore.Token {
-	data, err := sagaEvents.Encode(event)
-	livetest.Check(t, err)
+func (a *sagaApp) record(ctx context.Context, t *testing.T, id string, events ...any) eventstore.Token {
+	var all []eventstore.EventData
+	for _, event := range events {
+		data, err := sagaEvents.Encode(event)
+		livetest.Check(t, err)
+		all = append(all, data)
+	}
 	stream := eventstore.NewStreamID("input", id).InTenant(eventstore.MetadataFrom(ctx).Tenant)
-	result, err := a.Store().Append(ctx, eventstore.To(stream, eventstore.AnyVersion, data))
+	result, err := a.Store().Append(ctx, eventstore.To(stream, eventstore.AnyVersion, all...))
 	livetest.Check(t, err)
 	return result.Token
 }
@@ -192,7 +196,12 @@ func (a *sagaApp) appendInput(t *testing.T) {
 	for _, p := range a.program.Processes {
 		for n, o := range p.Orders {
 			o.Start = a.now()
-			a.record(a.tenant(t, n), t, o.ID, o)
+			a.signal(a.tenant(t, n), t, p, o, sagaBefore)
+			starts := []any{o}
+			if o.Twice {
+				starts = append(starts, o)
+			}
+			a.record(a.tenant(t, n), t, o.ID, starts...)
 			a.signal(a.tenant(t, n), t, p, o, sagaAtOnce)
 		}
 	}
@@ -287,6 +296,20 @@ func (a *sagaAudit) checkOrder(ctx context.Context, p sagaProcess, o sagaOrder) 
 		a.report("%s is completed, and CancelRefused is %t: %s", o.ID, progress.CancelRefused, about)
 	}
 	a.checkHeard(progress.State, want, end, about)
+	a.checkHeld(p, o)
+}
+
+// checkHeld checks that an operator sees the second start of an order, if it has one.
+func (a *sagaAudit) checkHeld(p sagaProcess, o sagaOrder) {
+	key := livetest.QueryValue[string](a.t, a.pool, `
+SELECT coalesce(min(s.key), '') FROM daybook.sagas s JOIN daybook.events e ON e.position = s.began
+ WHERE s.saga = $1 AND s.kind = 'held' AND e.stream_id LIKE '%' || $2`, p.Name, o.ID)
+	if key != "" {
+		a.stuck[p.Name] = append(a.stuck[p.Name], key)
+	}
+	if (key != "") != o.Twice {
+		a.report("%s has a held start: %t, want %t", o.ID, key != "", o.Twice)
+	}
 }
 
 // checkHeard checks that the state has learned at most once of any work, and exactly once of what it has completed without.

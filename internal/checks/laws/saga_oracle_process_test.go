@@ -183,7 +183,7 @@ func (r sagaOutcome) effects(p sagaProcess, o sagaOrder, end sagaEnd) map[string
 	effects := map[string]int{}
 	p.visitWork(func(s sagaStep, work string) {
 		effects[o.ID+work] = 0
-		if end == sagaCompleted && slices.Contains(r.done, work) && s.Form != sagaWait && s.Form != sagaPause {
+		if end == sagaCompleted && slices.Contains(r.done, work) && s.Form != sagaWait && s.Form != sagaPause && o.fate(work) != sagaIsFree {
 			effects[o.ID+work] = 1
 		} else if s.Harmless {
 			delete(effects, o.ID+work)

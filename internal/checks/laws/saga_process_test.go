@@ -28,6 +28,9 @@ func (a *sagaApp) defineProcess(p sagaProcess) saga.Definition {
 		})
 		process.CancelOn = []saga.Answer[sagaOrder]{saga.OnKey(cancelled, sagaUnchanged[sagaCancelled])}
 	}
+	if a.program.Planted == sagaDropsStarts {
+		process.Start = process.Start.KeepFirst()
+	}
 	return saga.Define(process)
 }
 
@@ -85,6 +88,9 @@ func (b sagaBuilder) buildStep(s sagaStep) saga.Step[sagaOrder] {
 		step.Succeeded = []saga.Answer[sagaOrder]{saga.On(sagaUnchanged[sagaBooked])}
 	case sagaWait, sagaTransfer, sagaReported:
 		step.Succeeded, step.Refused = sagaChannels[s.Channel].answers(b, s)
+	}
+	if s.waits() && b.program.Planted == sagaDropsEarlier {
+		step.Earlier = saga.IgnoreEarlier
 	}
 	if s.NoUndo || s.Harmless {
 		step.Undo = saga.Command[sagaOrder]{}

@@ -26,6 +26,10 @@ type sagaFault string
 const (
 	sagaUndoesBlindly    sagaFault = "a step that has stored nothing is undone"
 	sagaPresumesNoEffect sagaFault = "a vague refusal counts as having had no effect"
+	sagaDropsStarts      sagaFault = "a second start is dropped"
+	sagaEndsOverEffects  sagaFault = "a flow ends over an effect"
+	sagaDropsEarlier     sagaFault = "an answer from before the start is dropped"
+	sagaChangesKeys      sagaFault = "each attempt has another key"
 )
 
 type sagaProcess struct {
@@ -77,6 +81,9 @@ type sagaFate string
 
 const (
 	sagaSucceeds     sagaFate = "succeeds"
+	sagaIsFree       sagaFate = "succeeds without an event"
+	sagaRetracts     sagaFate = "is approved, and then rejected"
+	sagaRelents      sagaFate = "is rejected, and then approved"
 	sagaRecovers     sagaFate = "fails once after its effect"
 	sagaIrreversible sagaFate = "succeeds, and refuses its undo"
 	sagaRefuses      sagaFate = "refuses before its effect"
@@ -95,15 +102,17 @@ const (
 )
 
 func (f sagaFate) succeeds() bool {
-	return f == sagaSucceeds || f == sagaRecovers || f == sagaIrreversible
+	return f == sagaSucceeds || f == sagaRecovers || f == sagaIrreversible || f == sagaIsFree || f == sagaRetracts
 }
 
 // refusesEarly reports whether the work is refused before it can have an effect.
-func (f sagaFate) refusesEarly() bool { return f == sagaRefuses || f == sagaIsInvalid }
+func (f sagaFate) refusesEarly() bool {
+	return f == sagaRefuses || f == sagaIsInvalid || f == sagaRelents
+}
 
 // sagaMishaps has the fates of each form, apart from a plain success.
 var sagaMishaps = map[sagaForm][]sagaFate{
-	sagaDecision: {sagaRefuses, sagaIsDown, sagaIsInvalid},
+	sagaDecision: {sagaIsFree, sagaRefuses, sagaIsDown, sagaIsInvalid},
 	sagaAnswered: {sagaIsSilent, sagaRefuses, sagaIsDown},
 	sagaWriter:   {sagaRefusesLate, sagaBreaks, sagaRecovers, sagaRefuses},
 	sagaCaller:   {sagaIsVague, sagaIsInvalid, sagaBreaks, sagaIsDown, sagaRecovers, sagaRefuses, sagaIrreversible},
@@ -120,6 +129,7 @@ type sagaOrder struct {
 	Cancel      sagaMoment          // when the customer cancels, if at all
 	Signals     sagaMoment          // when the answers by key arrive that are not late; at once by default
 	Strays      bool                // answers also arrive for an unknown item
+	Twice       bool                // a second start event follows the first at once
 
 	// The run sets these fields.
 	Start time.Time
@@ -134,6 +144,7 @@ func (o sagaOrder) fate(work string) sagaFate { return cmp.Or(o.Fates[work], sag
 type sagaMoment string
 
 const (
+	sagaBefore     sagaMoment = "before"       // ahead of the start event
 	sagaAtOnce     sagaMoment = "at once"      // behind the start event
 	sagaAtRest     sagaMoment = "at rest"      // when only time can advance the order, before any deadline
 	sagaAfterLeap  sagaMoment = "after a leap" // when time has passed, and its timers have yet to fire
@@ -277,7 +288,10 @@ func sagaDrawStep(t *rapid.T, name string, form sagaForm, mayHaveItems bool) sag
 }
 
 func sagaDrawOrder(t *rapid.T, p sagaProcess) sagaOrder {
-	order := sagaOrder{Process: p.Name, ID: fmt.Sprint(p.Name, len(p.Orders)), Fates: map[string]sagaFate{}}
+	order := sagaOrder{Process: p.Name, ID: fmt.Sprint(p.Name, len(p.Orders)), Fates: map[string]sagaFate{}, Twice: sagaRarely(t, "twice")}
+	if sagaRarely(t, "signals before") {
+		order.Signals = sagaBefore
+	}
 	for _, s := range sagaLeaves(p.Steps) {
 		for _, part := range s.parts("") {
 			order.Fates[part] = sagaSucceeds

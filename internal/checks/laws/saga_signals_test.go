@@ -117,15 +117,19 @@ func (a *sagaApp) signal(ctx context.Context, t *testing.T, p sagaProcess, o sag
 		}
 		for _, work := range s.parts(key) {
 			signal := sagaSignal{p.Name, o.ID, strings.TrimPrefix(work, s.Name)}
-			switch fate := o.fate(work); {
-			case onTime && fate == sagaRefuses:
+			fate := o.fate(work)
+			if onTime && fate.refusesEarly() {
 				a.record(ctx, t, o.ID, channel.veto(signal))
-			case onTime && fate.succeeds(), moment == sagaAfterwards && fate == sagaIsLate, justPassed && fate == sagaOvertakes:
+			}
+			if onTime && (fate.succeeds() || fate == sagaRelents) || moment == sagaAfterwards && fate == sagaIsLate || justPassed && fate == sagaOvertakes {
 				if s.Form == sagaTransfer {
 					_, err := a.books.Handle(ctx, o.ID+work, sagaDecide{}.decide)
 					livetest.Check(t, err)
 				}
 				a.record(ctx, t, o.ID, channel.success(signal))
+			}
+			if onTime && fate == sagaRetracts {
+				a.record(ctx, t, o.ID, channel.veto(signal))
 			}
 		}
 		return true

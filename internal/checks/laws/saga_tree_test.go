@@ -166,7 +166,7 @@ func (d *sagaTreeDrawer) drawLeaf(at sagaPlace, inGroup, pivot bool) sagaStep {
 		mishaps = append(mishaps, sagaRefuses)
 	}
 	if s.waits() && !mustSucceed {
-		mishaps = append(mishaps, sagaIsLate)
+		mishaps = append(mishaps, sagaIsLate, sagaRelents, sagaRetracts)
 		if s.DeadlineAt > 0 {
 			mishaps = append(mishaps, sagaOvertakes)
 		}
@@ -206,6 +206,8 @@ func (d *sagaTreeDrawer) drawOrders(p *sagaProcess) {
 		o := sagaOrder{Process: p.Name, ID: fmt.Sprint(p.Name, len(p.Orders)), Fates: map[string]sagaFate{}, Cancel: cancel, Strays: d.flip("strays")}
 		if d.flip("signals at rest") {
 			o.Signals = sagaAtRest
+		} else if d.flip("signals before") {
+			o.Signals = sagaBefore
 		}
 		for _, m := range mishaps {
 			o.Fates[m.work] = m.fate
