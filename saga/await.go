@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -65,8 +66,8 @@ func (m *Manager) awaitOwnEnd(ctx context.Context, s *runtime.Saga, run store.Ru
 	}
 	held, err := s.Store.HoldsWrite(ctx, m.pool, start.Tenant, end.Began, start.Position)
 	if held {
-		err = fmt.Errorf("%w for this write: its event was held for an operator, because run %d had the key: see `daybook saga list %s --stuck`",
-			sentinel.ErrNoInstance, end.Run, start.Saga)
+		err = fmt.Errorf("%w for this write: its event was held for an operator, because run %d had the key: see `%s`",
+			sentinel.ErrNoInstance, end.Run, safetext.Command("daybook saga list %s --stuck", start.Saga))
 	}
 	return end, err
 }

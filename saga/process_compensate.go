@@ -141,7 +141,7 @@ func (t *transition) endWithoutUndo(step *stepPlan, s *flow.Step) {
 
 // sendUndo sends a step's undo with a new intent. If restart is set, it also resets the undo's attempts and deadline.
 func (t *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error {
-	if t.hasNoEffect(s) {
+	if t.hasNoEffect(step, s) {
 		return t.onUndone(step, s, "nothing to undo: its command has had no effect")
 	}
 	if t.i.Extra[lateResultExtra+s.Name] != "" {

@@ -199,7 +199,7 @@ func (t *transition) onExecuted(step *stepPlan, s *flow.Step) error {
 	latest := t.in.Origin.Intent == s.Intent
 	duplicate := latest && (s.Carried || s.State == flow.Done) || t.in.Origin.Intent <= s.Probed
 	s.Carried = s.Carried || latest
-	s.Void = s.Void || latest && t.in.Reply.Code == flow.CodeNoEvents && !step.succeedsOnReply
+	s.Void = s.Void || latest && t.in.Reply.Code == flow.CodeNoEvents
 	switch {
 	case duplicate:
 		t.fx.Ignored++

@@ -15,8 +15,11 @@ func undoCondition(s *flow.Step) flow.Condition {
 	return ""
 }
 
-// hasNoEffect reports whether a probe has settled the step's command, and neither that nor an answer has had an effect.
-func (t *transition) hasNoEffect(s *flow.Step) bool {
+// hasNoEffect reports whether the step's command is settled, and neither that nor an answer has had an effect.
+func (t *transition) hasNoEffect(step *stepPlan, s *flow.Step) bool {
+	if step.succeedsOnReply && s.Carried { // only an operator can answer such a step
+		return s.Void && !s.Marked
+	}
 	return s.Probed >= max(1, s.Intent) && s.Void && t.i.Extra[unansweredExtra+s.Name] != ""
 }
 

@@ -49,7 +49,7 @@ func refundFlow[S interface{ due() int }](events *eventstore.Catalog, start S, s
 		Name: "refund", Version: 1, Events: events, StateUpcasters: steps,
 		Start: saga.StartOn(func(saga.Event[finePaid]) S { return start }),
 		Reactions: []saga.Reaction[S]{saga.ReactKey(waivedFine, func(s S, e saga.Event[fineWaived], fx *saga.Effects) S {
-			fx.Send("refund", e.Stream.ID, fineRefund{s.due() - e.Payload.Fee})
+			fx.Send(saga.Item("refund", e.ID.String()), e.Stream.ID, fineRefund{s.due() - e.Payload.Fee})
 			return s
 		})},
 	})

@@ -13,9 +13,9 @@ const (
 	// Probe never runs the undo. The dispatcher cancels the command unless it is stored, and replies with [CodeNotStored],
 	// [CodeNoEvents] or [CodeStored]. A process then decides, because only it knows what the command's events mean.
 	Probe Condition = "probe"
-	// IfStored runs the undo if the command is stored.
+	// IfStored runs the undo if the command has stored events.
 	IfStored Condition = "stored"
-	// IfFirst runs the undo if the command is stored, and no equal undo of it was sent before.
+	// IfFirst runs the undo if the command has stored events, and no equal undo of it was sent before.
 	IfFirst Condition = "first"
 )
 

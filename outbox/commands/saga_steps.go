@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -205,14 +206,14 @@ func (d *Dispatcher) awaitUndone(ctx context.Context, e *entry) error {
 }
 
 // settleUndone cancels the command that undo compensates, unless it has already taken effect. Afterwards neither a late
-// delivery nor a frozen process can commit it. success is the command's result, if no dispatcher has recorded that it
-// succeeded. settleErr is set if the cancellation failed, and err if ctx ended.
+// delivery nor a frozen process can commit it. success is the command's result, without its value if a dispatcher has
+// recorded it. settleErr is set if the cancellation failed, and err if ctx ended.
 func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo bus.Command) (status undoStatus, success result, settleErr, err error) {
 	switch {
 	case original == nil: // it was never sent, or the saga was removed
 		return undoStatus{}, result{}, nil, nil
 	case original.done || original.state == bus.OperationDone:
-		return undoStatus{done: true, known: true}, result{}, nil, nil
+		return undoStatus{done: true, known: true}, result{noEvents: original.code == flow.CodeNoEvents}, nil, nil
 	}
 	c := original.command
 	c.Metadata = undo.Metadata
@@ -242,7 +243,8 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 // also checks the operation, which records a success before the saga does. With EXISTS, PostgreSQL 18 would read
 // all operations into a hash table if there were few when it made the plan.
 const sagaRowsSQL = `
-SELECT c.command::text, c.closed, c.state, c.code, c.reason,
+SELECT c.command::text, c.closed, c.state,
+       coalesce(CASE WHEN u.undone AND c.state = 'sent' THEN (SELECT o.code FROM {schema}.operations o WHERE o.id = c.command) END, c.code), c.reason,
        (u.undone OR c.resent_at IS NOT NULL) AND (SELECT o.state = 'done' FROM {schema}.operations o WHERE o.id = c.command) IS TRUE,
        c.resent_at IS NOT NULL,
        c.saga, c.type, c.target, c.content_type, CASE WHEN u.undone THEN c.data ELSE '' END

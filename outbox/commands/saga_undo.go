@@ -71,7 +71,7 @@ func (d *Dispatcher) skipUndo(ctx context.Context, e *entry, status undoStatus, 
 	case condition == "", e.undoneRow != nil && !(status.known && d.onlyAppends(e.undoneRow.command)):
 	case !status.done:
 		res.code = flow.CodeNotStored
-	case condition == flow.Probe && success.noEvents:
+	case success.noEvents:
 		res.code = flow.CodeNoEvents
 	case condition == flow.Probe:
 		res.code, res.value, res.contentType = flow.CodeStored, success.value, success.contentType

@@ -26,6 +26,10 @@ func TestFailOnDrops(t *testing.T) {
 	type scenario = *sagatest.Scenario
 	byText := saga.KeyedBy(saga.KeyOf(func(e saga.Event[given]) string { return e.Payload.Text }))
 	waits := defineTalk(awaitSeen)
+	ends := defineTalk(func(p *saga.Process[talk]) {
+		awaitSeen(p)
+		p.Completed = saga.Command[talk]{}
+	})
 	each := defineTalk(func(p *saga.Process[talk]) {
 		p.Start = saga.StartOnEach(func(saga.Event[asked]) talk { return talk{} })
 		p.Steps = p.Steps[:1]
@@ -49,7 +53,7 @@ func TestFailOnDrops(t *testing.T) {
 			s.In("eye-7").Given(seen{"1"}).After(5 * time.Hour).In("talk-1").When(asked{}).ThenCompleted()
 		}, ""},
 		"answer in the same stream": {waits, func(s scenario) { s.Given(seen{"1"}, asked{}).ThenCompleted() }, ""},
-		"answer between two runs":   {waits, func(s scenario) { s.Given(asked{}, seen{"1"}, seen{"1"}, asked{}) }, "meant for an earlier run"},
+		"answer between two runs":   {ends, func(s scenario) { s.Given(asked{}, seen{"1"}, seen{"1"}, asked{}) }, "meant for an earlier run"},
 		"answer without a start":    {waits, func(s scenario) { s.Given(seen{"1"}) }, "no instance has started"},
 	} {
 		got := failureOutput(t, c.def, func(s scenario) { c.run(s.FailOnDrops()) })

@@ -78,7 +78,7 @@ var tableRules = map[string]tableRule{
 	"internal/testkit/livetest":     {reads: "members segments"},
 	"internal/testkit/trickletest":  {reads: "events outbox sagas segments store"},
 	"internal/worker/timers":        {reads: "tenants"},
-	"internal/evolution/shapecheck": {reads: "letters operations outbox queued_commands saga_commands saga_history saga_inputs saga_names sagas"},
+	"internal/evolution/shapecheck": {reads: "consumers letters migrations operations outbox queued_commands saga_commands saga_drops saga_history saga_inputs saga_names sagas"},
 	"internal/readmodel/versions":   {reads: "consumers erasures outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget
 	"internal/app/rehearsal":        {reads: "stream_snapshots"},
 	"internal/readmodel/viewcheck":  {reads: "projection_actions"},

@@ -1,17 +1,14 @@
 package refusals
 
 // Effect says what is known of the effects that a handler had before its command was refused. A saga decides by it
-// whether to undo the step. Its values are stored.
+// whether to undo the step, or to ask an operator. Its values are stored.
 type Effect string
 
 // The effects, from the least likely.
 const (
 	// NoEffect means that only a decision has run, or that the handler has said so with bus.Refuse.
 	NoEffect Effect = ""
-	// NonePresumed means that the handler has passed on the refusal of its only write. Every release has taken that for
-	// the handler's word, so an undo that follows it may not be safe.
-	NonePresumed Effect = "presumed_none"
-	// Possible means that the handler has returned an error that Daybook has recognized as a refusal.
+	// Possible means that the handler has refused without saying whether it had an effect.
 	Possible Effect = "possible"
 	// Evident means that the handler has written something, or has marked its error with bus.Permanent.
 	Evident Effect = "evident"

@@ -64,7 +64,7 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 		}
 		matched := p.hasInstance(routed)
 		isPersonal := p.isPersonalKey(routed, key)
-		if !p.reordered && (isPersonal || !p.answersMayPrecede() || matched && p.routing.Earlier[routed.event.Type] == flow.EarlierIgnored) {
+		if !p.reordered && (isPersonal || !p.answersMayPrecede()) {
 			if !matched {
 				p.dropUnmatched(key, isPersonal, routed.event)
 			}

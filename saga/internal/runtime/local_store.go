@@ -320,7 +320,7 @@ func (t *txn) applyStep(ctx context.Context, original *txn, s *localStep, events
 		}
 	}
 	done := flow.Reply{Command: s.ID, State: flow.ReplyDone, At: t.Now, Result: string(s.value.Data), ContentType: s.value.ContentType}
-	if len(events) == 0 {
+	if !slices.ContainsFunc(s.writes, func(w eventstore.Write) bool { return len(w.Events) > 0 }) {
 		done.Code = flow.CodeNoEvents
 	}
 	reply := flow.Input{Reply: &done, Origin: origin}

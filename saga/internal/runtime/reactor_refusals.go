@@ -13,8 +13,8 @@ import (
 )
 
 // reactorCommandRefused handles the reply to a reactor's refused command, unless the refusal is declared as normal. At first
-// it returns an error, which makes the reply a dead letter. A redrive sends the command again under a new ID, because the
-// refusal is stored under the old one.
+// it returns an error, which makes the reply a dead letter. A redrive sends the command again. It keeps its ID if its
+// handler may have passed that to a provider with success, and otherwise gets a new one, because a refusal is stored.
 func (t *txn) reactorCommandRefused(ctx context.Context, tx pgx.Tx, o store.Origin, r flow.Reply, e *eventstore.RecordedEvent) error {
 	if t.versions[len(t.versions)-1].IgnoresRefusalOf(o.Step) {
 		return nil
@@ -32,7 +32,11 @@ func (t *txn) reactorCommandRefused(ctx context.Context, tx pgx.Tx, o store.Orig
 	if err := t.Store.Reload(ctx, tx, &c); err != nil {
 		return err
 	}
-	c.ID = flow.ReactorCommandID(t.name, o.ID, 0)
+	if r.Effect.NeedsUndo() {
+		c.Again, c.Rerun = true, true
+	} else {
+		c.ID = flow.ReactorCommandID(t.name, o.ID, 0)
+	}
 	meta := eventstore.Metadata{Tenant: e.Metadata.Tenant, CorrelationID: e.Metadata.CorrelationID, CausationID: event, Actor: actorOf(t.name)}
 	t.sends = append(t.sends, store.Command{Command: c, From: o.From, Metadata: meta})
 	return nil
