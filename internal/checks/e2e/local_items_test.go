@@ -79,8 +79,8 @@ func TestItemsRunAsLocalSteps(t *testing.T) {
 	wantLines(t, "states", local.states(), "a completed", "b completed", "c completed", "d compensated")
 	wantLines(t, "dispatched commands", local.dispatched(), "d lend:east undo", "d lend:west undo")
 	for name, sql := range map[string]string{
-		"commands": `SELECT concat_ws(' ', key, step, direction, command, target, data, state, closed) FROM daybook.saga_commands ORDER BY 1`,
-		"events":   `SELECT concat_ws(' ', stream_id, type, data, CASE WHEN actor <> '' THEN causation_id END) FROM daybook.events ORDER BY 1`,
+		"commands": `SELECT concat_ws(' ', key, step, direction, intent, target, data, state, closed) FROM daybook.saga_commands ORDER BY 1`,
+		"events":   `SELECT concat_ws(' ', stream_id, type, data, ` + causingStepSQL + `) FROM daybook.events ORDER BY 1`,
 		"history":  `SELECT concat_ws(' ', key, kind, step, text) FROM daybook.saga_history ORDER BY 1`,
 		"timers":   "SELECT name FROM daybook.timers",
 	} {

@@ -35,6 +35,9 @@ func wantLines(t *testing.T, name string, got []string, want ...string) {
 	}
 }
 
+// causingStepSQL names the saga's command that has caused an event. Its ID differs between two stores.
+const causingStepSQL = `(SELECT concat_ws(' ', c.key, c.step, c.direction, c.intent) FROM daybook.saga_commands c WHERE c.command::text = causation_id)`
+
 // Rental a completes, b gets a refusal event, and c is refused by the decision's error.
 func TestLocalStepsLeaveTheSameRecords(t *testing.T) {
 	t.Parallel()
@@ -64,9 +67,9 @@ func TestLocalStepsLeaveTheSameRecords(t *testing.T) {
 	for name, sql := range map[string]string{
 		"history": `SELECT concat_ws(' ', h.key, h.kind, h.step, h.text, e.stream_id, e.version, e.id = h.event)
 			FROM daybook.saga_history h LEFT JOIN daybook.events e USING (position) ORDER BY h.key, h.entry`,
-		"commands": `SELECT concat_ws(' ', key, step, direction, command, target, data, state, closed, replied_at IS NULL)
+		"commands": `SELECT concat_ws(' ', key, step, direction, intent, target, data, state, closed, replied_at IS NULL)
 			FROM daybook.saga_commands ORDER BY 1`,
-		"events": `SELECT concat_ws(' ', stream_id, version, type, data, tenant, actor, correlation_id, CASE WHEN actor <> '' THEN causation_id END)
+		"events": `SELECT concat_ws(' ', stream_id, version, type, data, tenant, actor, correlation_id, ` + causingStepSQL + `)
 			FROM daybook.events ORDER BY stream_id, version`,
 		"timers": "SELECT name FROM daybook.timers",
 	} {
@@ -156,7 +159,8 @@ func TestLocalStepsDoNotOvertakeEvents(t *testing.T) {
 	r.send("b", Request{"east", "west"})
 	r.send("b", Request{"east", "west"}) // a duplicate, which must not start a second run
 	r.run()
-	wantLines(t, "states", r.states(), "a compensated", "b completed")
+	wantLines(t, "states", r.lines("SELECT CASE WHEN kind = 'held' THEN kind ELSE key || ' ' || state END FROM daybook.sagas ORDER BY key, run"),
+		"a compensated", "b completed", "held")
 }
 
 func TestLocalStepsDoNotOvertakeCommands(t *testing.T) {

@@ -213,7 +213,7 @@ func TestRefusedStepIsUndoneIfItHadAnEffect(t *testing.T) {
 
 func chargingFlow(name string, onFailure func(charging, *saga.Effects)) saga.Definition {
 	return saga.Define(saga.Flow[charging]{
-		Name: name, Version: 1, Events: apptest.Events, Start: chargingStart,
+		Name: name, Version: 1, Events: apptest.Events, Start: chargingStart, Notifications: []string{"refund"},
 		Reactions: []saga.Reaction[charging]{
 			saga.React(func(s charging, _ saga.Event[apptest.Placed], fx *saga.Effects) charging {
 				fx.Send("charge", s.Order, keyedCharge{})
@@ -244,7 +244,10 @@ func TestRefusalAfterAnEffectInEveryKindOfStep(t *testing.T) {
 	c := startCashier(t, chargingProcess("optional", optional), chargingProcess("pivot", pivot), chargingProcess("items", items),
 		chargingProcess("late", saga.Step[charging]{Name: "pay", Do: sendToOrder[apptest.Pay](), Pivot: true}, chargingStep[keyedCharge]()),
 		chargingFlow("undoes", func(s charging, fx *saga.Effects) { fx.Undo("charge", s.Order, chargeBack{}) }),
-		chargingFlow("refunds", func(s charging, fx *saga.Effects) { fx.Send("refund", s.Order, chargeBack{}) }),
+		chargingFlow("refunds", func(s charging, fx *saga.Effects) {
+			fx.Send("refund", s.Order, chargeBack{})
+			fx.NothingToUndo("charge")
+		}),
 		chargingFlow("halts", func(_ charging, fx *saga.Effects) { fx.Stuck("charge", "check the card") }))
 	orders := [...]string{"marked", "declared", "debited"}
 	for _, order := range orders {

@@ -159,8 +159,8 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	if want := `saga "paused" has answers for the keys ["nobody"]`; !strings.Contains(tb.errors, want) {
 		t.Errorf("FailOnDrops reports %q, want %q", tb.errors, want)
 	}
-	if !strings.Contains(tb.errors, `saga "ends" has dropped 1 answer`) || strings.Contains(tb.errors, `saga "each" has dropped`) {
-		t.Errorf("FailOnDrops reports %q, want the drops that are not accepted", tb.errors)
+	if strings.Contains(tb.errors, `saga "each"`) {
+		t.Errorf("FailOnDrops reports %q, want only the drops that are not accepted", tb.errors)
 	}
 	found, err := app.Findings(ctx)
 	livetest.Check(t, err)

@@ -38,7 +38,7 @@ func TestSagaReadersAgree(t *testing.T) {
 		Name: "careless", Version: 1, Events: apptest.Events, Start: start,
 		Reactions: []saga.Reaction[state]{
 			saga.React(func(s state, _ saga.Event[apptest.Placed], fx *saga.Effects) state {
-				fx.Send("pay", "cy", sagaDecide{})
+				fx.Send("pay", "cy", sagaDecide{sagaSucceeds})
 				return s
 			}),
 			saga.ReactReply(func(s state, r saga.Reply, fx *saga.Effects) state {
@@ -57,6 +57,9 @@ func TestSagaReadersAgree(t *testing.T) {
 	cfg := daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns}
 	app := daybooktest.StartAt(t, time.Now().Add(-2*time.Hour), cfg, func(app *daybook.App) {
 		daybook.Command(app, "decide", apptest.RegisterOrders(app), func(c sagaDecide, _ apptest.Order) ([]apptest.Event, error) {
+			if c.Fate == sagaSucceeds {
+				return []apptest.Event{apptest.Paid{}}, nil
+			}
 			_, err := c.decide(sagaBook{})
 			return nil, err
 		})
