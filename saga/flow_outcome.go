@@ -96,7 +96,7 @@ func (fx *Effects) directCause(overdue string) (_ flow.Outcome, step string) {
 	case fx.cancelledByHand():
 		return flow.OutcomeCancelled, ""
 	case in.Reply != nil && in.Origin.Direction == flow.Do && in.Reply.State != flow.ReplyDone:
-		return in.Reply.StepResult().Outcome(), in.Origin.Step
+		return in.Reply.ForStep().StepResult().Outcome(), in.Origin.Step
 	case in.Timer != "" && overdue != "":
 		return flow.OutcomeFault, overdue
 	}

@@ -140,3 +140,13 @@ func (m *flowMachine) onLateReply(fx *Effects, o flow.Origin, r flow.Reply) erro
 
 // isLateReport reports whether a step only reports a late success to an operator.
 func isLateReport(s flow.Step) bool { return strings.HasPrefix(s.Name, flow.LateStep) }
+
+// isCausedByUndo reports whether one of the step's undos has caused the input event.
+func (t *transition) isCausedByUndo(s *flow.Step) bool {
+	for intent := s.Undos; intent > 0; intent-- {
+		if flow.CommandID(t.i.Ref, s.Name, flow.Undo, intent).String() == t.in.Event.Metadata.CausationID {
+			return true
+		}
+	}
+	return false
+}

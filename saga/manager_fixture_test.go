@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -117,6 +118,9 @@ func (m *scripted) React(ctx context.Context, prep flow.Preparer, i *flow.Instan
 		}
 	case in.Action != nil:
 		line = "action " + in.Action.Name + " " + in.Action.Step
+		if e := in.Action.Event; e != nil && in.Payload == nil {
+			return fx, fmt.Errorf("the script has no event %q", e.Type)
+		}
 		if in.Action.Step == "refuse" {
 			return fx, &ActionError{Action: in.Action.Name, Saga: i.Saga, Key: i.Key, Run: i.Run, Reason: "it refuses", Remedy: "ask for something else"}
 		}

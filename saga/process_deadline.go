@@ -38,9 +38,7 @@ func (t *transition) setDeadline(step *stepPlan) {
 
 func (t *transition) deadlineOf(step *stepPlan) time.Time {
 	at := step.deadlineAt(t.i.Data)
-	if isZeroTime(at) && checksTimes(t.i) {
-		t.i.Extra[zeroDeadlineExtra] = step.name
-	}
+	t.checkTime(at, "DeadlineAt", step)
 	return flow.Instant(at)
 }
 

@@ -44,6 +44,10 @@ func (t *transition) onAnswer(step *stepPlan, answer answerPlan) error {
 	if s == nil {
 		return t.onEarlyAnswer(step, answer, e.Type)
 	}
+	if answer.outcome == succeeded && t.isCausedByUndo(s) { // undoing the step again might never end
+		t.reportLate(s.Name, fmt.Sprintf(`the undo of %s has caused its success event %s, whose key should then be ""`, s.Name, e.Type))
+		return nil
+	}
 	if err := t.fireOvertaken(step, s, e.RecordedAt); err != nil {
 		return err
 	}

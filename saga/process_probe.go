@@ -38,6 +38,7 @@ func (t *transition) onProbed(step *stepPlan, s *flow.Step) error {
 	}
 	s.Probed = intent
 	if stored {
+		t.note("waiting", name, "for the events of its command, which is stored; the undo has not run yet")
 		return nil
 	}
 	s.Void = true

@@ -48,7 +48,8 @@ func (e EarlierAnswers) treatment() flow.Earlier {
 }
 
 // Until returns the Do of a step that pauses until the time that f returns. f is called when the step starts, and must
-// be pure: derive the time from an event. If the time is zero or has passed, the step does not pause.
+// be pure: derive the time from an event. If the time is zero or has passed, the step does not pause. The zero
+// time plus a duration fails the reaction.
 //
 // The step needs no Undo. A request to cancel that was recorded before the time takes effect before the next step starts,
 // even if the saga is behind or the request is a dead letter.
@@ -75,7 +76,11 @@ func (t *transition) startWait(step *stepPlan) {
 
 // startPause starts a step that waits for a time.
 func (t *transition) startPause(step *stepPlan, s *flow.Step) {
-	s.Until = flow.Instant(step.send.until(t.i.Data))
+	until := step.send.until(t.i.Data)
+	if !until.IsZero() { // the zero time itself declares that there is no pause
+		t.checkTime(until, "Until", step)
+	}
+	s.Until = flow.Instant(until)
 	timer := flow.Timer{Name: step.name + untilTimer, Description: "ends the pause " + step.name}
 	switch {
 	case s.Until.After(t.now):

@@ -62,7 +62,7 @@ func (m *processMachine) routing() flow.Routing {
 func (m *baseMachine) Routes() []flow.Route { return m.routes }
 
 func (m *processMachine) collectRoutes() {
-	m.takesTimes = m.routing().DatedDeadlines
+	m.takesTimes = slices.ContainsFunc(m.all, func(s *stepPlan) bool { return s.deadlineAt != nil || s.does == flow.KindUntil })
 	meanings := map[outcome]flow.Meaning{succeeded: flow.Succeeds, refused: flow.Refuses, failed: flow.Fails}
 	for _, step := range m.all {
 		for _, eventType := range slices.Sorted(maps.Keys(step.answers)) {

@@ -209,7 +209,7 @@ func (w *tortureFixture) checkHistory(ctx context.Context, fault func(string, ..
 	}
 	var of, kind, step, text, instance string
 	var done map[string]bool
-	var undos, undone, late, once map[string]int
+	var undos, undone, late, probed, once map[string]int
 	twice := func(is bool) {
 		if is {
 			fault("%s: %s %s (%s) happened twice", of, step, kind, text)
@@ -217,7 +217,7 @@ func (w *tortureFixture) checkHistory(ctx context.Context, fault func(string, ..
 	}
 	_, err = pgx.ForEachRow(rows, []any{&of, &kind, &step, &text}, func() error {
 		if of != instance {
-			instance, done = of, map[string]bool{}
+			instance, done, probed = of, map[string]bool{}, map[string]int{}
 			undos, undone, late, once = map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
 		}
 		switch kind {
@@ -239,9 +239,13 @@ func (w *tortureFixture) checkHistory(ctx context.Context, fault func(string, ..
 		case "late": // a late answer allows one more undo
 			late[step]++
 			twice(late[step] > 1)
+		case "waiting": // the first undo has only found that the command is stored
+			if undos[step] == 1 {
+				probed[step] = 1
+			}
 		case "undo":
 			undos[step]++
-			twice(undos[step] > 1+late[step])
+			twice(undos[step] > 1+probed[step]+late[step])
 		case "undone":
 			undone[step]++
 			twice(undone[step] > undos[step])

@@ -15,7 +15,7 @@ func Never() time.Time { return time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC) }
 // before 1.0, which lacks it, that time has passed. It is stored.
 const checksTimesExtra = "times:"
 
-// zeroDeadlineExtra names the step whose DeadlineAt has returned the zero time. It is never stored, because that reaction fails.
+// zeroDeadlineExtra names the function that has returned the zero time. It is never stored, because that reaction fails.
 const zeroDeadlineExtra = "zero deadline:"
 
 // isZeroTime reports whether the program has not set a time. That includes the zero time plus a period of grace.
@@ -31,11 +31,17 @@ func zeroTimeError(ref flow.Ref, source string) error {
 	return fmt.Errorf(`saga: %s: %s returned the zero time: return saga.Never() for "never", or a time that has passed for "at once"`, ref, source)
 }
 
-// checkDeadlines fails the reaction if a DeadlineAt has returned the zero time in it.
-func (t *transition) checkDeadlines() error {
-	step := t.i.Extra[zeroDeadlineExtra]
-	if step == "" {
-		return nil
+// checkTime notes for [transition.checkDeadlines] if a function of a step has returned the zero time.
+func (t *transition) checkTime(at time.Time, function string, step *stepPlan) {
+	if isZeroTime(at) && checksTimes(t.i) {
+		t.i.Extra[zeroDeadlineExtra] = fmt.Sprintf("%s of step %q", function, step.name)
 	}
-	return zeroTimeError(t.i.Ref, fmt.Sprintf("DeadlineAt of step %q", step))
+}
+
+// checkDeadlines fails the reaction if a function has returned the zero time in it.
+func (t *transition) checkDeadlines() error {
+	if source := t.i.Extra[zeroDeadlineExtra]; source != "" {
+		return zeroTimeError(t.i.Ref, source)
+	}
+	return nil
 }

@@ -67,7 +67,9 @@ func startShop(t *testing.T, define func(checkout.Provider) saga.Process[checkou
 	p := &instantProvider{bookings: map[string]provider.Booking{}}
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6, Logger: slog.New(slog.DiscardHandler)}, func(app *daybook.App) {
 		p.shop = shop.Register(app)
-		app.Sagas(saga.Define(define(p)), checkout.TakeOut)
+		// A sabotaged saga ships what was never reserved. The dead letter of that refusal would fail Settle.
+		takeOut := saga.NewReactor("take-out", checkout.Events, saga.WhenEach(checkout.TakeOutParcel).IgnoreRefusals())
+		app.Sagas(saga.Define(define(p)), takeOut)
 	})
 	for _, sku := range []string{cups.SKU, samovar.SKU, vase.SKU, rug.SKU} {
 		if _, err := p.shop.Items.Handle(t.Context(), sku, stock.Receive{Quantity: 10}.Decide); err != nil {

@@ -223,12 +223,15 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 	} else {
 		s, err = d.settle(ctx, c)
 	}
+	if err == nil && d.onlyAppends(c) && s.result.state != bus.OperationDone && !s.showsNoEffect() { // it may have failed its validation
+		s, err = d.settleWithoutHandler(ctx, c, result{state: bus.OperationExpired})
+	}
 	switch res := s.result; {
 	case err != nil:
 		return undoStatus{}, result{}, nil, err
 	case s.ok && res.state == bus.OperationDone:
 		return undoStatus{done: true, known: true}, res, nil, nil
-	case s.ok && s.stored && (res.state == bus.OperationExpired || res.state == bus.OperationRefused && res.stored):
+	case s.showsNoEffect():
 		return undoStatus{known: true}, result{}, nil, nil
 	case s.stored: // an outcome is stored, but the handler does not return it
 		return undoStatus{}, result{}, nil, nil

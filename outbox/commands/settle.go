@@ -96,6 +96,11 @@ type settlement struct {
 	err    error // of the last attempt, if any
 }
 
+// showsNoEffect reports whether the command's key has an expiry or a refusal.
+func (s settlement) showsNoEffect() bool {
+	return s.ok && s.stored && (s.result.state == bus.OperationExpired || s.result.state == bus.OperationRefused && s.result.stored)
+}
+
 // settle cancels a command unless it already has an outcome. It dispatches the command with an expired deadline, so
 // bus.Idempotent either stores the expiry under the command's key or returns the earlier outcome. It tries up to
 // Config.Attempts times, and returns an error only if ctx ends or a failover cannot be ruled out.

@@ -60,7 +60,7 @@ func (r *inspection) compensationCause() Cause {
 	case outcome == flow.OutcomeRefusal && step == "":
 		return Cause{Text: "its flow decided so after an event, a timer or a success"}
 	case outcome == flow.OutcomeRefusal:
-		return cmp.Or(r.noEffectCause(), r.refusalCause(), r.deadlineCause(), stepCause(step, "was refused or missed its deadline", ""))
+		return cmp.Or(r.noEffectCause(), r.refusalCause(), r.deadlineCause(), r.earlierRefusalCause(), stepCause(step, "was refused or missed its deadline", ""))
 	case outcome == flow.OutcomeFault:
 		return cmp.Or(r.noEffectCause(), r.deadlineCause(), r.failureCause(), r.refusalCause(), stepCause(step, "failed or gave no answer in time", ""))
 	}
@@ -115,6 +115,17 @@ func (r *inspection) deadlineCause() Cause {
 		return Cause{}
 	}
 	return stepCause(h.Step, "missed its deadline", h.Text)
+}
+
+// earlierRefusalCause serves if a late success has since changed the state of the refused step.
+func (r *inspection) earlierRefusalCause() Cause {
+	b := flow.BlameOf(flow.State(r.row.state), r.progress.Extra)
+	h, ok := r.lastEntry(func(h Entry) bool { return h.Kind == string(flow.Refused) && h.Step == b.Step })
+	if !ok {
+		return Cause{}
+	}
+	_, why := describeRefusal(h.Text)
+	return Cause{Text: sanitize(h.Step, 100) + " was refused", Error: sanitize(why, 300)}
 }
 
 // failureCause reads the error from the history, because a failed undo replaces the text of its step.

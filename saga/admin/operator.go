@@ -49,8 +49,8 @@ type Operator struct {
 }
 
 // Retry runs a step now. A command that is awaiting its answer is sent again with the same ID. A failed or stuck
-// command skips its backoff, and gets a new ID unless a flow sent it. If step is empty, Retry uses the stuck or awaited
-// step. It also repeats a failed buffered input, and reactivates timers that have used up their attempts.
+// command skips its backoff, and keeps its ID if its handler may have had an effect that was not undone. If step is empty,
+// Retry uses the stuck or awaited step. It also repeats a failed buffered input, and reactivates timers that have used up their attempts.
 //
 // For a step with items, "reserve:tea" names one item. "reserve" retries all that have not finished. Likewise,
 // "label:acme" names the step of one child, "label" that step in all children, "seller:acme" all steps of one child, and

@@ -45,6 +45,12 @@ func TestZeroTimeFailsTheReaction(t *testing.T) {
 			}
 		}
 	}
+	pause := defineTalk(func(p *saga.Process[talk]) {
+		p.Steps = []saga.Step[talk]{{Name: "rest", Do: saga.Until(func(talk) time.Time { return time.Time{}.Add(time.Hour) })}}
+	})
+	if got := failureOutput(t, pause, func(s *sagatest.Scenario) { s.Given(asked{}) }); !strings.Contains(got, `Until of step "rest"`) {
+		t.Errorf("got the failure %q, want one that names the pause", got)
+	}
 	for _, def := range expiringAt(saga.Never()) {
 		sagatest.For(t, def).Given(asked{}).After(100 * 365 * 24 * time.Hour).ThenNothing().ThenRunning()
 	}

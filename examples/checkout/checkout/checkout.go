@@ -99,9 +99,10 @@ func Marketplace(p Provider, within time.Duration) saga.Process[Order] {
 
 // TakeOut removes the items of a dispatched parcel from stock. It is a reactor and not a step, because the saga does
 // not wait for it.
-var TakeOut = saga.NewReactor("take-out", Events, saga.WhenEach(takeOut))
+var TakeOut = saga.NewReactor("take-out", Events, saga.WhenEach(TakeOutParcel))
 
-func takeOut(e saga.Event[shipping.Dispatched], send func(to string, command any)) {
+// TakeOutParcel sends the commands of [TakeOut].
+func TakeOutParcel(e saga.Event[shipping.Dispatched], send func(to string, command any)) {
 	for _, sku := range slices.Sorted(maps.Keys(e.Payload.Items)) { // a command's ID depends on its position
 		send(sku, stock.TakeOut{SKU: sku, Order: e.Payload.Order})
 	}

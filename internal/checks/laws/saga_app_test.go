@@ -108,6 +108,9 @@ func sagaNewApp(pool *pgxpool.Pool, p sagaProgram, lease time.Duration, afterEff
 }
 
 func (c sagaDecide) Validate() error {
+	if c.Fate == sagaPanicsEarly {
+		panic(errSagaOutage)
+	}
 	if c.Fate == sagaIsInvalid {
 		return errors.New("the command is invalid")
 	}

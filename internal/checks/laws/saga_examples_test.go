@@ -1,12 +1,15 @@
 package laws
 
 import (
+	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -123,5 +126,50 @@ func TestSagaFlowsThatLeaveAnEffect(t *testing.T) {
 	}}
 	for _, violation := range sagaRun(t, p, nil) {
 		t.Error(violation)
+	}
+}
+
+// The undo of the second member is sent before its reply is read.
+func TestSagaDoesNotUndoWhatNeverPassedItsValidation(t *testing.T) {
+	group := sagaStep{Name: "both", Form: sagaTogether, Members: []sagaStep{{Name: "a", Form: sagaDecision}, {Name: "b", Form: sagaDecision}}}
+	p := sagaProcess{Name: "group", Steps: []sagaStep{group}}
+	for n, fates := range []map[string]sagaFate{
+		{"a": sagaRefuses, "b": sagaIsInvalid}, {"a": sagaIsInvalid, "b": sagaIsInvalid}, {"a": sagaRefuses, "b": sagaPanicsEarly}, {"a": sagaRefuses, "b": sagaIsFree},
+	} {
+		p.Orders = append(p.Orders, sagaOrder{Process: p.Name, ID: strconv.Itoa(n), Fates: fates})
+	}
+	for _, violation := range sagaRun(t, sagaProgram{Tenants: []string{""}, Queued: true, Processes: []sagaProcess{p}}, nil) {
+		t.Error(violation)
+	}
+}
+
+func TestSagaWhoseUndoReportsASuccessIsStuck(t *testing.T) {
+	type booking struct{ Count int }
+	var none struct{}
+	book := func(count int) saga.Command[struct{}] {
+		return saga.Send(func(struct{}) (string, booking) { return "ann", booking{count} })
+	}
+	booked := saga.KeyOf(func(saga.Event[sagaBooked]) string { return "1" })
+	var books *aggregate.Repository[sagaBook, any]
+	app := daybooktest.Start(t, daybook.Config{Logger: slog.New(slog.DiscardHandler)}, func(app *daybook.App) {
+		books = daybook.Aggregate(app, aggregate.Define("book", sagaBook.evolve, sagaEvents))
+		daybook.Command(app, "book", books, func(c booking, _ sagaBook) ([]any, error) { return []any{sagaBooked(c)}, nil })
+		daybook.Command(app, "decide", books, sagaDecide.decide)
+		app.Sagas(saga.Define(saga.Process[struct{}]{
+			Name: "echo", Version: 1, Events: sagaEvents, Start: saga.StartOn(func(saga.Event[sagaCancelled]) struct{} { return none }),
+			Steps: []saga.Step[struct{}]{
+				{Name: "debit", Do: book(1), Undo: book(-1), Succeeded: []saga.Answer[struct{}]{
+					saga.OnKey(booked, func(struct{}, saga.Event[sagaBooked]) struct{} { return none }),
+				}},
+				{Name: "ship", Pivot: true, Do: saga.Send(func(struct{}) (string, sagaDecide) { return "parcel", sagaDecide{sagaRefuses} })},
+			},
+		}))
+	})
+	_, err := books.Handle(t.Context(), "1", func(sagaBook) ([]any, error) { return []any{sagaCancelled{}}, nil })
+	livetest.Check(t, err)
+	livetest.Until(t, app.Pool, "the instance is stuck", "SELECT EXISTS (SELECT FROM daybook.sagas WHERE stuck_step = 'late_debit')")
+	app.Settle(t)
+	if ann, err := books.Load(t.Context(), "ann"); err != nil || ann.Version != 2 || ann.State.Count != 0 {
+		t.Errorf("got %+v and %v, want one debit and one credit", ann, err)
 	}
 }

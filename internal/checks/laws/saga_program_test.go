@@ -90,6 +90,7 @@ const (
 	sagaRefusesLate  sagaFate = "refuses after its effect"
 	sagaIsVague      sagaFate = "refuses after an effect outside the store, and does not say so"
 	sagaIsInvalid    sagaFate = "fails its validation"
+	sagaPanicsEarly  sagaFate = "panics in its validation"
 	sagaBreaks       sagaFate = "fails for good after its effect"
 	sagaIsDown       sagaFate = "fails in every attempt"
 	sagaIsSilent     sagaFate = "gets no answer"
@@ -112,7 +113,7 @@ func (f sagaFate) refusesEarly() bool {
 
 // sagaMishaps has the fates of each form, apart from a plain success.
 var sagaMishaps = map[sagaForm][]sagaFate{
-	sagaDecision: {sagaIsFree, sagaRefuses, sagaIsDown, sagaIsInvalid},
+	sagaDecision: {sagaIsFree, sagaRefuses, sagaIsDown, sagaIsInvalid, sagaPanicsEarly},
 	sagaAnswered: {sagaIsSilent, sagaRefuses, sagaIsDown},
 	sagaWriter:   {sagaRefusesLate, sagaBreaks, sagaRecovers, sagaRefuses},
 	sagaCaller:   {sagaIsVague, sagaIsInvalid, sagaBreaks, sagaIsDown, sagaRecovers, sagaRefuses, sagaIrreversible},
