@@ -228,9 +228,12 @@ func TestSagaStartAfterADelayedCommandStartsANewRun(t *testing.T) {
 				livetest.Until(t, m.pool, "the first run ends", `SELECT ended_at IS NOT NULL FROM daybook.sagas WHERE key = 'seat' AND run = 1`)
 			}
 			m.skipped.Add(int64(2 * time.Hour))
-			livetest.Until(t, m.pool, "the last run ends", `SELECT ended_at IS NOT NULL FROM daybook.sagas ORDER BY run DESC LIMIT 1`)
-			if runs := livetest.QueryValue[int](t, m.pool, `SELECT count(*) FROM daybook.sagas`); runs != c.want || calls.Load() != int64(c.want) {
+			livetest.Until(t, m.pool, "the last run ends", `SELECT ended_at IS NOT NULL FROM daybook.sagas WHERE key = 'seat' ORDER BY run DESC LIMIT 1`)
+			if runs := livetest.QueryValue[int](t, m.pool, `SELECT count(*) FROM daybook.sagas WHERE key = 'seat'`); runs != c.want || calls.Load() != int64(c.want) {
 				t.Errorf("got %d runs and %d commands, want %d", runs, calls.Load(), c.want)
+			}
+			if held := livetest.QueryValue[int](t, m.pool, `SELECT count(*) FROM daybook.sagas WHERE kind = 'held'`); held != 2-c.want {
+				t.Errorf("got %d held starts, want %d", held, 2-c.want)
 			}
 		})
 	}
