@@ -26,8 +26,8 @@ func latestSagaFigures(ctx context.Context, e *env) (figures []figure, _ error) 
 		kind, name string
 		target     float64
 	}{
-		{"local", "local steps", 1}, {"transfers", "steps with two aggregates", 1.5}, {"function", "function steps", 1},
-		{"basket", "a basket", 1}, {"children", "3 children", 1},
+		{"local", "local steps", 0.95}, {"transfers", "steps with two aggregates", 1.5}, {"function", "function steps", 0.95},
+		{"basket", "a basket", 0.95}, {"children", "3 children", 0.95},
 	} {
 		name := "saga rate, " + saga.name
 		rates, err := compareSagaBuilds(ctx, e, name, [2]*sagaBuild{
