@@ -63,13 +63,6 @@ func TestFailOnDrops(t *testing.T) {
 	}
 }
 
-type loggingTB struct {
-	testing.TB
-	log string
-}
-
-func (l *loggingTB) Logf(format string, args ...any) { l.log += fmt.Sprintf(format, args...) }
-
 func TestEarlierAnswersCountOnlyAsDeclared(t *testing.T) {
 	t.Parallel()
 	remind := func(earlier saga.EarlierAnswers) saga.Definition {
@@ -81,6 +74,7 @@ func TestEarlierAnswersCountOnlyAsDeclared(t *testing.T) {
 	wantOutput(t, "undeclared", failureOutput(t, remind(0), func(s scenario) { s.Given(seen{"1"}, given{}) }), "stuck", ".Earlier(saga.CountEarlier)")
 	wantOutput(t, "invalid", failureOutput(t, remind(7), func(scenario) {}), "has Earlier(7)")
 	for earlier, want := range map[saga.EarlierAnswers]bool{0: true, saga.IgnoreEarlier: false} {
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		parts, err := remind(earlier).Parts()
 		if asked := strings.Contains(fmt.Sprint(parts.Questions), "preceded the start event"); err != nil || asked != want {
 			t.Errorf("Earlier(%d): got the questions %+v and %v", earlier, parts.Questions, err)
