@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -88,11 +90,13 @@ func TestRefuseStepAndMarkAnotherAsUndone(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.install(func(app *daybook.App) {
-		daybook.Command(app, "parcel.step", daybook.Aggregate(app, parcelType), func(c parcelStep, _ int) ([]parcelOrdered, error) {
+		type handled struct{}
+		crates := aggregate.Define("crate", func(n int, _ handled) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[handled]("crate.handled")))
+		daybook.Command(app, "parcel.step", daybook.Aggregate(app, crates), func(c parcelStep, _ int) ([]handled, error) {
 			if c.Name == "unpack" {
 				return nil, errors.New("the parcel is sealed")
 			}
-			return nil, nil
+			return []handled{{}}, nil // without an event, there would be nothing to undo
 		})
 		send := func(name string) saga.Command[parcelState] {
 			return saga.Send(func(parcelState) (string, parcelStep) { return "1", parcelStep{name} })

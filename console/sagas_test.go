@@ -59,7 +59,7 @@ func TestASagaIsPausedResumedAndCancelled(t *testing.T) {
 	d.await("saga"+instance, "no fraud done").offers("answer pause cancel")
 
 	d.act("saga-cancel"+instance, "customer called").want(200)
-	d.await("saga"+instance, "its steps were undone").want(200, "undo pack undone", "ship not started", "ada cancel customer called").offers("")
+	d.await("saga"+instance, "its steps were undone").want(200, "undo customs undone", "pack nothing to undo", "ship not started", "ada cancel customer called").offers("")
 }
 
 func TestSagasAndDeadLettersArePagedByKey(t *testing.T) {
