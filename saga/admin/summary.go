@@ -54,6 +54,8 @@ func (s Summary) Detail() string {
 		parts = append(parts, s.Step+": "+s.Text)
 	case s.Text != "":
 		parts = append(parts, s.Text)
+	case s.Kind == flow.HeldKind:
+		parts = append(parts, "A held event that an operator has run or dropped")
 	case s.Awaits != "":
 		parts = append(parts, "Waiting for "+s.Awaits)
 	}
