@@ -38,7 +38,7 @@ func (s *shop) handleTask(ctx context.Context, _ string, task Task) (bus.Reply, 
 // failedCommands has a command that has failed, and one that an operator has dismissed.
 var failedCommands = feature{
 	name:     "failed commands",
-	register: func(s *shop) { daybook.Handle(s.App, "task", s.handleTask, bus.WithoutKey()) },
+	register: func(s *shop) { daybook.Handle(s.App, "task", s.handleTask, bus.WithoutKey(), bus.CallsOut()) },
 	fill: func(t *tenant) {
 		t.enqueueTask("bad task")
 		t.enqueueTask("bad and dismissed")
@@ -81,10 +81,10 @@ var queuedCommands = feature{
 	register: func(s *shop) {
 		daybook.Handle(s.App, "chore.first", func(ctx context.Context, id string, c FirstChore) (bus.Reply, error) {
 			return s.handleTask(ctx, id, Task(c))
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 		daybook.Handle(s.App, "chore.neighbor", func(ctx context.Context, id string, c NeighborChore) (bus.Reply, error) {
 			return s.handleTask(ctx, id, Task(c))
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 	},
 	fill: func(t *tenant) {
 		s := t.shop()

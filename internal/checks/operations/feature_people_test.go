@@ -64,7 +64,7 @@ var people = feature{
 				return nil
 			})
 			return bus.Reply{Result: c.Email}, err
-		})
+		}, bus.CallsOut())
 		handler := contacts
 		handler.Inline = !s.asyncContacts
 		s.Project(membersByEmail, handler)

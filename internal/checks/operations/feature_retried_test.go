@@ -41,7 +41,7 @@ var retriedWrites = feature{
 				err = bus.Permanent(errors.New("cannot print the voucher"))
 			}
 			return bus.Reply{}, err
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 	},
 	read: func(t *tenant) {
 		for _, id := range voucherIDs {

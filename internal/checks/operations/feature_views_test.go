@@ -77,7 +77,7 @@ var views = feature{
 		daybook.Handle(s.App, "mail.send", func(ctx context.Context, _ string, m SendMail) (bus.Reply, error) {
 			s.outside.record(tenantOf(ctx), "mail "+m.Subject, m.Email)
 			return bus.Reply{}, nil
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.CallsOut())
 	},
 	fill: func(t *tenant) {
 		t.mustSend("doomed", t.newDeposit("doomed", "doomed second"))

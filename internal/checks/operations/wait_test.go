@@ -69,7 +69,7 @@ UNION ALL SELECT 'verification of ' || consumer FROM daybook.projection_checks W
 UNION ALL SELECT 'key ' || sequence || ' of ' || consumer FROM daybook.parked WHERE state <> 'parked'
 UNION ALL SELECT 'redrive of ' || consumer FROM daybook.redrives WHERE state = 'running'
 UNION ALL SELECT 'plan for ' || saga FROM daybook.saga_plans WHERE state = 'running'
-UNION ALL SELECT 'input of ' || key FROM daybook.saga_inputs JOIN daybook.sagas USING (saga, key, run) WHERE paused_at IS NULL
+UNION ALL SELECT 'input of ' || key FROM daybook.saga_inputs JOIN daybook.sagas USING (saga, key, run) WHERE paused_at IS NULL AND version > 0
 UNION ALL SELECT format('timer %s in %s (visible at %s, owner %L, error %L)', name, queue, visible_at, owner, error)
             FROM daybook.timers WHERE due_at <= $1
              AND tenant NOT IN (SELECT name FROM daybook.tenants WHERE state = 'suspended')
