@@ -83,6 +83,9 @@ var droppedEvents = feature{
 			t.note("run the held start", "done", err)
 		}
 		t.catchUp()
+		_, err = t.send("twice", Collect{"twice", "bob", t.email("bob")})
+		t.note("collect the second", "done", err)
+		t.catchUp()
 		t.noteQuery("runs of the held start's key", "SELECT state FROM daybook.sagas WHERE saga = 'pickup' AND key = $1 ORDER BY run", t.sagaKey("twice"))
 		const sql = "SELECT count(DISTINCT event) FROM daybook.saga_history WHERE saga = 'pickup' AND key = $1"
 		t.note("events in the history", livetest.QueryValue[int](t, t.shop().pool, sql, t.sagaKey("early")), err)

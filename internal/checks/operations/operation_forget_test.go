@@ -34,7 +34,7 @@ var forget = operation{
 		if err != nil {
 			return err
 		}
-		const events = 26 // three deposits, a membership, nine orders, five vouchers, two parcels, two baskets and four acceptances
+		const events = 28 // three deposits, a membership, nine orders, five vouchers, four of parcels, two baskets and four acceptances
 		if status.Events != events || !status.CompletedAt.After(status.RequestedAt) {
 			t.Errorf("the erasure has the status %+v", status)
 		}
