@@ -89,8 +89,8 @@ var differences = map[string][]difference{
 	"adopt": {
 		{target, "operating/*/refusal before finishing {messaging,letters,held timers}", is("has a dead letter"), needsOperator},
 		{target, "operating/*/refusal before finishing failed commands", is("has failed: retry or dismiss it"), needsOperator},
-		{target, "operating/*/refusal before finishing {sagas,split orders,refused steps}", is("has the unfinished instance"), "waiting sagas and timers are not copied"},
-		{target, "operating/*/refusal before finishing {dropped events,queued commands}", is("queued commands: 3"), "the outbox is not copied"},
+		{target, "operating/*/refusal before finishing {sagas,split orders,refused steps,dropped events}", is("has the unfinished instance"), "waiting sagas and timers are not copied"},
+		{target, "operating/*/refusal before finishing queued commands", is("queued commands: 3"), "the outbox is not copied"},
 		{target, "operating/*/refusal of the history files", is(newDirectory), otherLog},
 		{target, "{finished,continued}/views/read with an old token", is("ErrHistory"), otherLog},
 		{target, "continued/effects/inbox received price 1", is("once"), otherInbox},
