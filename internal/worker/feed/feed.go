@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -109,9 +108,10 @@ type feed[K comparable, R Row] struct {
 }
 
 type entry[R Row] struct {
-	row      R      // used only by run
-	known    string // the digest of row, or "" until a read has served the latest watcher; used only by run
-	watchers map[*watcher[R]]struct{}
+	row       R      // used only by run
+	known     string // the digest of row, or "" until a read has served the latest watcher; used only by run
+	delivered bool   // all watchers have row, and nothing else; used only by run
+	watchers  map[*watcher[R]]struct{}
 }
 
 type watcher[R Row] struct {
@@ -259,10 +259,10 @@ func (f *feed[K, R]) read(ctx context.Context, entries map[K]*entry[R], all bool
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	keys := slices.Collect(maps.Keys(entries))
-	known := make([]string, len(keys))
-	for i, key := range keys {
-		known[i] = entries[key].known
+	keys, known := make([]K, 0, len(entries)), make([]string, 0, len(entries))
+	for key, e := range entries {
+		keys = append(keys, key)
+		known = append(known, e.known)
 	}
 	changed, snapshot, err := f.source.Changes(ctx, keys, known)
 	if err != nil {
@@ -275,6 +275,7 @@ func (f *feed[K, R]) read(ctx context.Context, entries map[K]*entry[R], all bool
 			f.nextCheck = time.Time{} // the problem has probably ended
 		}
 		e.row, e.known = row, row.Content()
+		e.delivered = false
 	}
 	began := time.Now()
 	if !all || began.Before(f.nextCheck) {
@@ -293,7 +294,12 @@ func (f *feed[K, R]) read(ctx context.Context, entries map[K]*entry[R], all bool
 func (f *feed[K, R]) deliver(entries map[K]*entry[R], failure Result[R], toAll bool) (delivered int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	onlyRows := failure.Err == nil && len(f.problems) == 0 && f.snapshot == Snapshot{}
 	for key, e := range entries {
+		if onlyRows && e.delivered { // visiting thousands of idle watchers would take longer than the read
+			continue
+		}
+		e.delivered = onlyRows
 		result := failure
 		if failure.Err == nil {
 			if result = (Result[R]{Row: e.row, Err: f.problems[key]}); result.Err != nil {

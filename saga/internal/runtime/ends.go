@@ -22,7 +22,7 @@ const (
 )
 
 // endFeeds is process-wide, like the feeds of views. Its pace is quicker, because a request waits for each result.
-var endFeeds = feed.Hub[store.RunAt, Watched]{Pace: feed.Pace{MinPause: 20 * time.Millisecond, ReadFactor: 3}}
+var endFeeds = feed.Hub[store.RunAt, Watched]{Pace: feed.Pace{MinPause: 20 * time.Millisecond, ReadFactor: 1}}
 
 // Watched is what the watchers of a run get. Its Run is 0 if the key has none.
 type Watched struct {
