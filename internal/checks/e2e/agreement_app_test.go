@@ -52,6 +52,7 @@ type errandCommand struct {
 	undo   bool
 	intent int
 
+	call     string    // the name under which a scenario sends it, if it is a call
 	previous uuid.UUID // the ID of the intent before
 }
 
@@ -182,7 +183,7 @@ const latestRunsSQL = `
 SELECT DISTINCT ON (key) key, run, state, stuck, data, content_type, progress,
        array(SELECT h.step FROM daybook.saga_history h WHERE (h.saga, h.key, h.run) = (s.saga, s.key, s.run) AND h.kind IN ('sent', 'undo') ORDER BY h.entry),
        array(SELECT h.kind FROM daybook.saga_history h WHERE (h.saga, h.key, h.run) = (s.saga, s.key, s.run) AND h.kind IN ('sent', 'undo') ORDER BY h.entry)
-  FROM daybook.sagas s ORDER BY key, run DESC`
+  FROM daybook.sagas s WHERE version > 0 ORDER BY key, run DESC`
 
 // observe adds the outcome to the last input of each instance.
 func (a *errandApp) observe() {
@@ -199,14 +200,21 @@ func (a *errandApp) observe() {
 			in.ref.Run = run
 			in.commands = nil
 		}
-		known := len(in.commands)
-		for n := known; n < len(steps); n++ {
-			in.commands = append(in.commands, in.nextCommand(steps[n], kinds[n] == "undo"))
-		}
 		//lint:ignore SA1019 Parts is deprecated only for applications.
 		parts, invalid := in.definition.Parts()
 		var restored flow.Instance
 		err := errors.Join(invalid, parts.Machine.Restore(&restored, data, contentType, progress))
+		in.ref.Salt = uuid.MustParse(restored.Extra[flow.SaltExtra])
+		known := len(in.commands)
+		for n := known; n < len(steps); n++ {
+			c := in.nextCommand(steps[n], kinds[n] == "undo")
+			c.call = c.step
+			if s := restored.Step(c.step); s != nil && s.Item != "" {
+				name, _ := flow.SplitItem(c.step)
+				c.call = saga.Item(name, s.Item)
+			}
+			in.commands = append(in.commands, c)
+		}
 		last := &in.trace[len(in.trace)-1]
 		last.outcome = errandOutcome{append(last.outcome.sent, in.commands[known:]...), got.state, got.stuck, restored.Data}
 		return err

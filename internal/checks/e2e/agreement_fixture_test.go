@@ -57,7 +57,7 @@ func (e errand) saw(parts ...any) errand {
 }
 
 func sawEvent[E any](e errand, event saga.Event[E]) errand {
-	return e.saw(fmt.Sprintf("%T", event.Payload), event.Metadata.CausationID, event.RecordedAt.UTC())
+	return e.saw(fmt.Sprintf("%T", event.Payload), event.Metadata.CausationID != "", event.RecordedAt.UTC()) // the ID depends on the store
 }
 
 func errandKey[E any]() saga.Key[E] {

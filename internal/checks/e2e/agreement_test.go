@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
@@ -189,10 +190,16 @@ func (in *errandInstance) unanswered(commands []errandCommand) int {
 func (a *errandApp) outsideEvent(in *errandInstance, event any) {
 	stream := eventstore.NewStreamID("errand", in.ref.Key)
 	a.append(stream, event, uuid.Nil)
+	position := a.appended
 	in.trace = append(in.trace, errandInput{
-		text:    fmt.Sprintf("%T", event),
-		event:   event,
-		deliver: func(s *sagatest.Scenario) { s.In(stream.String()).When(event) },
+		text:  fmt.Sprintf("%T", event),
+		event: event,
+		deliver: func(s *sagatest.Scenario) {
+			s.In(stream.String()).When(event)
+			if livetest.QueryValue[bool](a.t, a.Pool, "SELECT EXISTS (SELECT FROM daybook.sagas WHERE version = 0 AND began = $1)", position) {
+				s.ThenHolds(event)
+			}
+		},
 		instead: func(s *sagatest.Scenario) { s.After(0) }, // the App must have ignored the event
 	})
 }
@@ -299,9 +306,9 @@ func (a *errandApp) expect(s *sagatest.Scenario, in *errandInstance, input erran
 		case w.payload != nil:
 			executed = append(executed, w.payload)
 		case c.undo:
-			executed = append(executed, sagatest.Call(c.step+".undo"))
+			executed = append(executed, sagatest.Call(c.call+".undo"))
 		default:
-			executed = append(executed, sagatest.Call(c.step))
+			executed = append(executed, sagatest.Call(c.call))
 		}
 	}
 	s.ThenSends(executed...).ThenState(o.data).ThenStuck(o.stuck)
