@@ -239,9 +239,10 @@ func (w *tortureFixture) checkHistory(ctx context.Context, fault func(string, ..
 		case "late": // a late answer allows one more undo
 			late[step]++
 			twice(late[step] > 1)
-		case "waiting": // the first undo has only found that the command is stored
-			if undos[step] == 1 {
-				probed[step] = 1
+		case "waiting": // an undo has only found that the command is stored; a late answer may have replaced the first
+			if undos[step] > 0 {
+				probed[step]++
+				twice(probed[step] > 1)
 			}
 		case "undo":
 			undos[step]++
