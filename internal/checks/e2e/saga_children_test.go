@@ -190,7 +190,7 @@ func TestTimesThatHavePassedFireAtOnce(t *testing.T) {
 		expired struct{}
 	)
 	holdType := aggregate.Define("hold", func(n int, _ expired) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[expired]("hold.expired")))
-	for expiry, wantAtOnce := range map[time.Time]int{{}: 1, pastStart.Add(-oneDay): 1, pastStart.Add(time.Minute): 0} {
+	for expiry, wantAtOnce := range map[time.Time]int{time.Unix(0, 0): 1, pastStart.Add(-oneDay): 1, pastStart.Add(time.Minute): 0} {
 		var holds *aggregate.Repository[int, expired]
 		b := bazaar{t, daybooktest.StartAt(t, pastStart, daybook.Config{}, func(app *daybook.App) {
 			holds = daybook.Aggregate(app, holdType)

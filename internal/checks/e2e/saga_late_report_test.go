@@ -2,8 +2,7 @@ package e2e_test
 
 import (
 	"context"
-	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 
 	"github.com/daybook-go/daybook"
@@ -13,14 +12,16 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func TestPivotThatRanTwiceIsReported(t *testing.T) {
+// The provider can tell that both attempts are one piece of work, so the late one needs no operator.
+func TestRetryOfAnAbandonedPivotKeepsItsID(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type ship struct{}
 	c := newSlowCarrier(t)
-	var calls atomic.Int32
+	var ids sync.Map
 	slowOnce := func(ctx context.Context) error {
-		if calls.Add(1) > 1 {
+		command, _ := bus.CommandFrom(ctx)
+		if _, known := ids.LoadOrStore(command.ID, true); known {
 			return nil
 		}
 		return c.book(ctx)
@@ -34,11 +35,6 @@ func TestPivotThatRanTwiceIsReported(t *testing.T) {
 	applied(operator.Retry(t.Context(), admin.Of("twice", "42"), ""))
 	awaitRow(t, app, "daybook.sagas WHERE state = 'completed'")
 	c.release()
-	awaitRow(t, app, "daybook.sagas WHERE stuck_step = 'late_ship'")
-	e, err := admin.Explain(t.Context(), app.Pool, "twice", "42")
-	if err != nil || len(e.Problems) != 1 || len(e.Problems[0].Commands) != 1 || !strings.Contains(e.Problems[0].Commands[0], "saga answer") {
-		t.Fatalf("got %+v, %v; want an answer as the only remedy", e.Problems, err)
-	}
-	applied(operator.Answer(t.Context(), admin.Of("twice", "42"), "late_ship", admin.HandAnswer{}))
+	c.await(t, "the carrier", "ask", "book")
 	awaitRow(t, app, "daybook.sagas WHERE state = 'completed' AND stuck = ''")
 }
