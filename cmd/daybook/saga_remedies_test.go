@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -100,7 +99,7 @@ func (b *faults) bus(store *postgres.Store) *bus.Bus {
 		case step != c.Step || !b.Load():
 			return bus.Reply{}, nil
 		case how == "refused":
-			return bus.Reply{}, &aggregate.RefusedError{Text: "closed"}
+			return bus.Reply{}, bus.Refuse("closed", errors.New("closed"))
 		}
 		return bus.Reply{}, errors.New("unavailable")
 	})

@@ -33,10 +33,9 @@ VALUES ('saga-payout', 1, 0, 0, 63, 'web', now() + interval '1 day')`)
 		recorded(`"code": "deletion-unchecked"`):                             risky,
 		recorded(`"code": "renamed-job", "guess": true`):                     risky,
 		recorded(`"code": "snapshots-not-erased"`):                           proven,
-		dropped("early"):     suspected,
+		dropped("item"):      suspected,
 		dropped("unmatched"): suspected,
-		dropped("start"):     proven,
-		dropped("delayed"):   proven,
+		dropped("start"):     "0000", // only earlier releases counted it
 	} {
 		livetest.Exec(t, pool, "DELETE FROM daybook.findings; DELETE FROM daybook.saga_drops; "+sql)
 		var got string
