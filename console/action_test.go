@@ -51,7 +51,7 @@ func TestActionNeedsConfirmationAndReason(t *testing.T) {
 	t.Parallel()
 	app, _ := emptyApp(t)
 	var log probeLog
-	b := serve(t, console.Probe{Run: log.run}.In(newConsole(t, app, console.Loopback(operator))), "/")
+	b := serve(t, console.Probe{Run: log.run}.In(newConsole(t, app, admit(operator))), "/")
 
 	form := b.get("probe").want(200, "Probe?").lacks("data-refresh").form
 	b.get("probe?" + form("by GET").Encode()).want(200)
@@ -72,7 +72,7 @@ func TestActionNeedsConfirmationAndReason(t *testing.T) {
 func TestActionChecksTheOrigin(t *testing.T) {
 	t.Parallel()
 	app, _ := emptyApp(t)
-	ui, err := console.New(app, console.Config{Authorize: console.Loopback(operator), TrustedOrigins: []string{"http://ops.example/"}})
+	ui, err := console.New(app, console.Config{Authorize: admit(operator), TrustedOrigins: []string{"http://ops.example/"}})
 	livetest.Check(t, err)
 	defer ui.Close()
 	var log probeLog
@@ -101,7 +101,7 @@ func TestDoubleSubmitRunsOnce(t *testing.T) {
 	app, _ := emptyApp(t)
 	var log probeLog
 	probe := console.Probe{Run: log.run, State: func() string { return strings.Join(log.all(), "") }}
-	handler := probe.In(newConsole(t, app, console.Loopback(operator)))
+	handler := probe.In(newConsole(t, app, admit(operator)))
 	b := serve(t, handler, "/")
 	form := b.get("probe").form("once")
 
@@ -118,7 +118,7 @@ func TestDoubleSubmitRunsOnce(t *testing.T) {
 	clicks.Wait()
 	b.send("POST", "probe", form).want(200, "Probed: once")
 
-	replica := serve(t, probe.In(newConsole(t, app, console.Loopback(operator))), "/")
+	replica := serve(t, probe.In(newConsole(t, app, admit(operator))), "/")
 	replica.send("POST", "probe", form).want(409, "The state has changed")
 	log.want(t, "ada: once")
 }
@@ -126,7 +126,7 @@ func TestDoubleSubmitRunsOnce(t *testing.T) {
 func TestLimitsAndClose(t *testing.T) {
 	t.Parallel()
 	app, pool := emptyApp(t)
-	ui := newConsole(t, app, console.Loopback(operator))
+	ui := newConsole(t, app, admit(operator))
 	var waiting atomic.Int32
 	release := make(chan struct{})
 	handler := console.Probe{Run: func(ctx context.Context, own *pgxpool.Pool, _, _ string) error {

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
@@ -28,7 +30,8 @@ type User struct {
 	Name string
 	Role Role
 	// Payloads permits seeing application data: payloads, custom metadata, aggregate and saga state, and command arguments.
-	// It also permits seeing error texts that can quote personal data. Every user sees IDs, keys and type names.
+	// It also permits seeing error texts and the keys of views, which come from that data. Every user sees type names,
+	// and the IDs and keys of streams, sagas, commands and dead letters.
 	Payloads bool
 }
 
@@ -55,14 +58,30 @@ func BasicAuth(user User, password string) Authorizer {
 	}
 }
 
-// Loopback admits every request from this machine as user, for development. The Host header must be localhost or a
-// loopback address, which prevents DNS rebinding. Never use it behind a proxy: it can recognize only those that add a
-// forwarding header.
-func Loopback(user User) Authorizer {
+// minTokenBytes makes guessing impractical, which matters because attempts are not limited.
+const minTokenBytes = 16
+
+// Loopback admits the requests from this machine that have a secret token as user, for development. Create the token
+// with [crypto/rand.Text], and print the console's address with the token as a folder, as in
+// "http://127.0.0.1:8420/ops/TOKEN/". The console's links keep that folder. With a token of fewer than 16 bytes, Loopback
+// denies every request.
+//
+// The Host header must be localhost or a loopback address. Never use Loopback behind a proxy: it can recognize only
+// those that add a forwarding header.
+func Loopback(user User, token string) Authorizer {
+	// The token is not kept in a cookie, because a browser sends that to every port, and so to other users' servers.
+	isToken := func(segment string) bool { return subtle.ConstantTimeCompare([]byte(segment), []byte(token)) == 1 }
 	return func(_ http.ResponseWriter, r *http.Request) (User, error) {
+		address, _, _ := strings.Cut(r.RequestURI, "?") // unlike URL.Path, it keeps a stripped prefix
+		folders, _ := path.Split(address)
 		proxied := r.Header.Get("Forwarded")+r.Header.Get("X-Forwarded-For")+r.Header.Get("X-Real-Ip") != ""
-		if proxied || !isLoopback(r.RemoteAddr) || !isLoopback(r.Host) {
-			return User{}, forbidden("This console has no authentication, so it accepts only direct requests for localhost or 127.0.0.1.")
+		switch {
+		case len(token) < minTokenBytes:
+			return User{}, forbidden("The console's token has fewer than 16 bytes. Pass the result of `rand.Text()` to console.Loopback.")
+		case proxied || !isLoopback(r.RemoteAddr) || !isLoopback(r.Host):
+			return User{}, forbidden("This console has no password, so it accepts only direct requests for localhost or 127.0.0.1.")
+		case !slices.ContainsFunc(strings.Split(folders, "/"), isToken):
+			return User{}, forbidden("The address lacks the console's token. Open the whole address that the console printed at its latest start, with the final slash.")
 		}
 		return user, nil
 	}

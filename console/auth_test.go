@@ -1,6 +1,7 @@
 package console_test
 
 import (
+	"crypto/rand"
 	"encoding/base64"
 	"errors"
 	"net/http"
@@ -15,7 +16,7 @@ import (
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	app, pool := emptyApp(t)
-	valid := console.Config{Authorize: console.Loopback(viewer)}
+	valid := console.Config{Authorize: admit(viewer)}
 	for want, c := range map[string]struct {
 		app *daybook.App
 		cfg console.Config
@@ -87,21 +88,50 @@ func TestLoginRedirectEndsTheRequest(t *testing.T) {
 }
 
 func TestLoopback(t *testing.T) {
+	token := rand.Text()
+	folder := "/ops/" + token + "/"
 	for _, c := range []struct {
-		host, peer, forwarded string
-		admitted              bool
+		address, host, peer, forwarded string
+		admitted                       bool
 	}{
-		{"127.0.0.1:8420", "127.0.0.1:5", "", true},
-		{"LocalHost", "[::1]:5", "", true},
-		{"[::1]:9000", "[::1]:5", "", true},
-		{"localhost.example:8420", "127.0.0.1:5", "", false},
-		{"", "127.0.0.1:5", "", false},
-		{"localhost", "192.0.2.1:5", "", false},
-		{"localhost", "127.0.0.1:5", "192.0.2.1", false},
+		{folder, "127.0.0.1:8420", "127.0.0.1:5", "", true},
+		{folder + "stream?id=a/b", "LocalHost", "[::1]:5", "", true},
+		{folder + "@s1/workers", "[::1]:9000", "[::1]:5", "", true},
+		{folder, "localhost.example:8420", "127.0.0.1:5", "", false},
+		{folder, "", "127.0.0.1:5", "", false},
+		{folder, "localhost", "192.0.2.1:5", "", false},
+		{folder, "localhost", "127.0.0.1:5", "192.0.2.1", false},
+		{"/ops/", "localhost", "127.0.0.1:5", "", false},
+		{"/ops/" + token, "localhost", "127.0.0.1:5", "", false}, // its relative links would lose the token
+		{"/ops/" + token[1:] + "/", "localhost", "127.0.0.1:5", "", false},
+		{"/ops/" + rand.Text() + "/", "localhost", "127.0.0.1:5", "", false},
 	} {
-		r := &http.Request{Host: c.host, RemoteAddr: c.peer, Header: http.Header{"X-Forwarded-For": {c.forwarded}}}
-		if _, err := console.Loopback(viewer)(nil, r); (err == nil) != c.admitted {
+		r := &http.Request{RequestURI: c.address, Host: c.host, RemoteAddr: c.peer, Header: http.Header{"X-Forwarded-For": {c.forwarded}}}
+		if _, err := console.Loopback(viewer, token)(nil, r); (err == nil) != c.admitted {
 			t.Errorf("%+v: got error %v", c, err)
 		}
+	}
+	for _, weak := range []string{"", "ops"} {
+		r := &http.Request{RequestURI: "/ops/", Host: "localhost", RemoteAddr: "127.0.0.1:5"}
+		if _, err := console.Loopback(viewer, weak)(nil, r); err == nil || !strings.Contains(err.Error(), "rand.Text") {
+			t.Errorf("the token %q: got error %v, want a refusal with the remedy", weak, err)
+		}
+	}
+}
+
+func TestLocalConsoleNeedsItsToken(t *testing.T) {
+	t.Parallel()
+	app, pool := emptyApp(t)
+	token := rand.Text()
+	ui := console.Probe{Run: new(probeLog).run}.In(newConsole(t, app, console.Loopback(operator, token)))
+	stranger := serve(t, ui, "/")
+	for name := range console.Routes() {
+		for _, method := range []string{"GET", "POST"} {
+			stranger.send(method, name, nil).want(403, "lacks the console's token").lacks(token, pool.Config().ConnConfig.Database)
+		}
+	}
+	for _, handler := range []http.Handler{ui, http.StripPrefix("/"+token, ui)} {
+		owner := serve(t, handler, "/"+token+"/")
+		owner.act("probe", "it keeps the token").want(200, "Probed: it keeps the token")
 	}
 }

@@ -29,14 +29,14 @@ func (r *request) omitCommands(err error) error {
 
 type commandView struct{ commandadmin.Command }
 
-func (r *request) viewCommand(ctx context.Context, c commandadmin.Command) commandView {
-	r.hideErrors(ctx, &c.Error)
+func (r *request) viewCommand(c commandadmin.Command) commandView {
+	r.hideErrors(&c.Error)
 	return commandView{c}
 }
 
-func (r *request) viewCommands(ctx context.Context, all []commandadmin.Command) (views []commandView) {
+func (r *request) viewCommands(all []commandadmin.Command) (views []commandView) {
 	for _, c := range all {
-		views = append(views, r.viewCommand(ctx, c))
+		views = append(views, r.viewCommand(c))
 	}
 	return views
 }
@@ -152,13 +152,13 @@ func commandsPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	list := commandList{
-		Query: filter, TypedUntil: r.param("until"), Commands: r.viewCommands(ctx, found.Commands), Pager: r.pager("after", found.Next),
+		Query: filter, TypedUntil: r.param("until"), Commands: r.viewCommands(found.Commands), Pager: r.pager("after", found.Next),
 		States: []string{"", commandadmin.Failed, commandadmin.Running, commandadmin.Queued, commandadmin.Finished},
 	}
 	q.Limit = 10
 	finished, err := r.commands().AlsoFinished(ctx, q)
 	if finished != nil {
-		list.Finished = r.viewCommands(ctx, finished.Commands)
+		list.Finished = r.viewCommands(finished.Commands)
 	}
 	return page{Template: "commands", Title: "Commands", Data: list,
 		Subtitle: "Asynchronous commands that have failed, are running, wait in the queue, or have finished."}, err
@@ -177,7 +177,7 @@ func readCommand(ctx context.Context, r *request) (commandView, []activity, erro
 		return commandView{}, nil, err
 	}
 	history, err := commandActivity(ctx, r, id)
-	return r.viewCommand(ctx, c), history, err
+	return r.viewCommand(c), history, err
 }
 
 func commandPage(ctx context.Context, r *request) (page, error) {

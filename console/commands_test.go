@@ -55,7 +55,6 @@ func TestFailedCommandIsFoundAndRetried(t *testing.T) {
 	d.get(d.get("search?q="+id).want(200, "parcel.mail "+awkwardKey+" failed").linkTo("command?")).want(200, "not retried automatically", "ann@example")
 	d.await("", "commands?state=failed")
 
-	livetest.Exec(t, d.pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
 	restricted := visit(t, d.app, console.User{Name: "otto", Role: console.Operator})
 	for _, address := range []string{"", "commands", "command?id=" + id, retry} {
 		restricted.get(address).want(200, "payload permission").lacks("ann@example")

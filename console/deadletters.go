@@ -102,13 +102,9 @@ func deadLetterGroups(ctx context.Context, r *request, f deadletter.Filter) (all
 		if err != nil {
 			return nil, err
 		}
+		r.hideErrors(&g.Error)
 		all = append(all, deadLetterGroup{g, int64(len(parked.Letters)), parked.Next != ""})
 	}
-	var texts []deadLetterError
-	for i, g := range all {
-		texts = append(texts, deadLetterError{g.Example.String(), &all[i].Error})
-	}
-	r.hideDeadLetterErrors(ctx, texts...)
 	return all, err
 }
 
@@ -147,11 +143,10 @@ func deadLetterPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	v := deadLetterView{Letter: d.Letter, Errors: d.Errors, Waiting: d.Waiting, Redriving: d.Plan != uuid.Nil, CorrelationID: d.Message.Metadata.CorrelationID}
-	if r.hideDeadLetterErrors(ctx, deadLetterError{d.ID.String(), &v.Error}); v.Error == hiddenError {
-		v.Errors = []string{hiddenError}
-	}
 	if r.user.Payloads {
 		v.Payload = browse.PayloadJSON(d.Message.ContentType, d.Message.Data)
+	} else {
+		v.Error, v.Errors = hiddenError, []string{hiddenError}
 	}
 	for _, a := range slices.Backward(d.Actions) {
 		entry := activity{At: a.At, Actor: a.Actor, Action: a.What, Reason: a.Reason}
@@ -205,7 +200,7 @@ func selectDeadLetters(ctx context.Context, r *request) (s deadLetterSelection, 
 		err = conflict("These dead letters have been resolved or retried meanwhile. Open the list again.")
 	}
 	if len(s.Examples) > 0 {
-		r.hideDeadLetterErrors(ctx, deadLetterError{s.Examples[0].ID.String(), &s.Examples[0].Error})
+		r.hideErrors(&s.Examples[0].Error)
 	}
 	return s, err
 }

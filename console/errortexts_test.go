@@ -1,6 +1,9 @@
 package console_test
 
 import (
+	"html"
+	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/daybook-go/daybook/console"
@@ -9,12 +12,12 @@ import (
 )
 
 const (
-	personalDeadLetter = "0190f5fe-7c00-7a00-8000-000000000001"
-	plainDeadLetter    = "0190f5fe-7c00-7a00-8000-000000000002"
-	sagaDeadLetter     = "0190f5fe-7c00-7a00-8000-000000000003"
+	viewDeadLetter  = "0190f5fe-7c00-7a00-8000-000000000001"
+	plainDeadLetter = "0190f5fe-7c00-7a00-8000-000000000002"
+	sagaDeadLetter  = "0190f5fe-7c00-7a00-8000-000000000003"
 )
 
-// failuresSQL stores the text "ann@example" in every place that holds an error, except for one dead letter.
+// failuresSQL stores the text "ann@example" in every place that holds an error.
 const failuresSQL = `
 SET LOCAL search_path = daybook;
 UPDATE consumers SET state = 'stopped', reason = 'ann@example' WHERE consumer = 'parcels';
@@ -23,7 +26,7 @@ INSERT INTO letters (letter, consumer, version, sequence, partition, position, s
     last_failed_at, handler, program, id, type, schema_version, flags, content_type, tenant, correlation_id, causation_id, actor, headers, data, recorded_at)
   SELECT id::uuid, consumer, 1, key, 0, n, 'parked', 'permanent', 1, 1, n, ARRAY[text, text], ARRAY[text], now(), now(), '', '', id::uuid, 'parcel.ordered',
     1, 0, '', '', '', '', '', '', data::bytea, now()
-  FROM (VALUES (1, '` + personalDeadLetter + `', 'parcels', 'parcel-1', 'ann@example', '\301DBPRIVs'), (2, '` + plainDeadLetter + `', 'parcels', 'parcel-2', 'no scale', '{}'),
+  FROM (VALUES (1, '` + viewDeadLetter + `', 'parcels', 'parcel-1', 'ann@example', '{}'), (2, '` + plainDeadLetter + `', 'parcels', 'parcel-2', 'no scale for ann@example', '{}'),
     (3, '` + sagaDeadLetter + `', 'saga-delivery', '1', 'ann@example', '{}')) l(n, id, consumer, key, text, data);
 INSERT INTO parked (consumer, version, sequence, partition, state, first_position, last_position)
   SELECT consumer, version, sequence, 0, 'parked', position, position FROM letters;
@@ -34,13 +37,13 @@ INSERT INTO saga_history (saga, key, run, entry, at, kind, step, text)
   VALUES ('delivery', '1', 1, 1, now(), 'sent', 'ship', 'parcel.step'), ('delivery', '1', 1, 2, now(), 'refused', 'ship', 'failed: ann@example'),
     ('delivery', '1', 1, 3, now(), 'stuck', 'ship', 'dead_letter: ann@example');
 INSERT INTO saga_commands (command, saga, key, run, step, direction, intent, type, target, content_type, data, state, reason, replied_at)
-  VALUES (gen_random_uuid(), 'delivery', '1', 1, 'ship', 'do', 1, 'parcel.step', '1', '', '\301DBPRIVs', 'failed', 'ann@example', now());
+  VALUES (gen_random_uuid(), 'delivery', '1', 1, 'ship', 'do', 1, 'parcel.step', '1', '', '{}', 'failed', 'ann@example', now());
 INSERT INTO timers (queue, name, due_at, visible_at, error) VALUES ('saga:delivery', '1:1:1:ship/deadline', now() - interval '1 h', now() - interval '1 h', 'ann@example');
 INSERT INTO schedules (job, tenant, expression, zone, missed, overlap, too_late, next_slot, seen_at)
   VALUES ('mail', '', '@daily', 'UTC', 'skip', 'skip', '1 h', now() + interval '1 h', now());
 INSERT INTO schedule_firings (job, tenant, slot, state, error, started_at, ended_at) VALUES ('mail', '', now(), 'failed', 'ann@example', now(), now())`
 
-func TestPersonalErrorTextsNeedPayloadPermission(t *testing.T) {
+func TestErrorTextsNeedPayloadPermission(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.install(d.view(1))
@@ -48,37 +51,42 @@ func TestPersonalErrorTextsNeedPayloadPermission(t *testing.T) {
 	livetest.Exec(t, d.pool, failuresSQL)
 	eventID := livetest.QueryValue[string](t, d.pool, "SELECT id::text FROM daybook.events")
 	restricted := visit(t, d.app, console.User{Name: "otto", Role: console.Operator})
-	restricted.get("deadletter?id="+personalDeadLetter).want(200, "payload permission").lacks("ann@example")
-	restricted.get("saga?saga=delivery&key=1").want(200, "ann@example") // the store has no personal data yet
-
-	livetest.Exec(t, d.pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
 	for _, address := range []string{
-		"", "deadletters", "deadletter?id=" + personalDeadLetter, "deadletter?id=" + sagaDeadLetter, "deadletter-redrive?id=" + personalDeadLetter,
-		"deadletter-discard?id=" + personalDeadLetter, "projection?name=parcels", "sagas", "saga?saga=delivery&key=1", "search?q=1", "stream?id=parcel-1",
+		"", "deadletters", "deadletter?id=" + viewDeadLetter, "deadletter?id=" + sagaDeadLetter, "deadletter-redrive?id=" + viewDeadLetter,
+		"deadletter?id=" + plainDeadLetter, "deadletter-discard?id=" + plainDeadLetter,
+		"projection?name=parcels", "sagas", "saga?saga=delivery&key=1", "search?q=1", "stream?id=parcel-1",
 		"trace?id=" + eventID, "schedules", "schedule?job=mail",
 	} {
 		d.get(address).want(200, "ann@example")
 		restricted.get(address).want(200, "payload permission").lacks("ann@example")
 	}
 	restricted.get("saga?saga=delivery&key=1").want(200, "ship: sent parcel.step", "ship: failed")
-	restricted.get("deadletters").want(200, "no scale")
-	livetest.Exec(t, d.pool, "UPDATE daybook.saga_commands SET data = ''")
-	restricted.get("trace?id="+eventID).want(200, "ann@example") // the instance has no personal payload now
-	for _, change := range []string{
-		`UPDATE sagas SET data = '\301DBPRIVs'`,
-		`UPDATE sagas SET data = ''; INSERT INTO saga_inputs (saga, key, run, kind, body) VALUES ('delivery', '1', 1, 'event', 'x\301DBPRIVs')`,
-		`DELETE FROM saga_inputs;
-		 INSERT INTO events (version, id, partition, stream_id, type, data) VALUES (1, gen_random_uuid(), 0, 'parcel-9', 'parcel.cleared', '\301DBPRIVs');
-		 UPDATE saga_history h SET event = e.id, position = e.position FROM events e WHERE e.stream_id = 'parcel-9'`,
-	} {
-		livetest.Exec(t, d.pool, "SET LOCAL search_path = daybook; "+change)
-		restricted.get("trace?id="+eventID).want(200, "payload permission").lacks("ann@example")
-	}
-	restricted.get("deadletter?id="+plainDeadLetter).want(200, "no scale")
+	restricted.neverShows("ann@example", parcelContent)
 
 	livetest.Exec(t, d.pool, `DELETE FROM daybook.letters; UPDATE daybook.sagas SET state = 'compensated', ended_at = now(), stuck = '', stuck_since = NULL`)
 	for _, address := range []string{"sagas?state=all", "saga?saga=delivery&key=1", "search?q=1", "stream?id=parcel-1", "trace?id=" + eventID} {
 		d.get(address).want(200, "because ship was given up (ann@example)")
 		restricted.get(address).want(200, "because ship was given up (Error text hidden").lacks("ann@example")
+	}
+}
+
+var pageLink = regexp.MustCompile(`href="([a-z][a-z-]*(?:\?[^"#]*)?)["#]`)
+
+// neverShows follows all links from the Overview, and checks that no page has one of the secrets.
+func (b *browser) neverShows(secrets ...string) {
+	b.t.Helper()
+	addresses := []string{""}
+	for i := 0; i < len(addresses); i++ {
+		if i == 500 {
+			b.t.Fatalf("the links do not end: %q", addresses[i:])
+		}
+		for _, found := range pageLink.FindAllStringSubmatch(b.get(addresses[i]).lacks(secrets...).body, -1) {
+			if address := html.UnescapeString(found[1]); !slices.Contains(addresses, address) {
+				addresses = append(addresses, address)
+			}
+		}
+	}
+	if !slices.Contains(addresses, "workers") {
+		b.t.Fatalf("the Overview has led only to %q", addresses)
 	}
 }

@@ -48,6 +48,11 @@ func newConsole(t *testing.T, app *daybook.App, authorize console.Authorizer) *c
 	return ui
 }
 
+// admit lets every request in as user.
+func admit(user console.User) console.Authorizer {
+	return func(http.ResponseWriter, *http.Request) (console.User, error) { return user, nil }
+}
+
 // browser is an HTTP client that keeps cookies and follows redirects.
 type browser struct {
 	t      *testing.T
@@ -59,7 +64,7 @@ type browser struct {
 // visit mounts the console of app under a prefix and opens it as user.
 func visit(t *testing.T, app *daybook.App, user console.User) *browser {
 	mux := http.NewServeMux()
-	mux.Handle("/ops/", newConsole(t, app, console.Loopback(user)))
+	mux.Handle("/ops/", newConsole(t, app, admit(user)))
 	return serve(t, mux, "/ops/")
 }
 

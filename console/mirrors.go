@@ -64,9 +64,7 @@ func mirrorPage(ctx context.Context, r *request) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	if !r.user.Payloads && v.LastError.Error != "" { // it quotes a view's key, which comes from a payload
-		v.LastError.Error = hiddenError
-	}
+	r.hideErrors(&v.LastError.Error)
 	v.Rows, err = mirror.Ref{Store: r.schema, Name: v.Name}.FailedRows(ctx, r.pool, r.tenant(), r.param("after"), failedRowsPerPage+1)
 	next := ""
 	if len(v.Rows) > failedRowsPerPage {

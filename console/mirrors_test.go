@@ -69,8 +69,12 @@ func TestMirrorPageShowsRejectedRowsAndResends(t *testing.T) {
 	}
 
 	visit(t, app, viewer).get(searchMirror).want(200, "Error text hidden", "keys are hidden").lacks("culprit", "invalid document", "mirror-resend")
-	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('acme/ann', 'key')")
-	visit(t, app, console.User{Name: "otto", Role: console.Operator}).get("").want(200, "View mirror").lacks("culprit", "invalid document")
+	restricted := visit(t, app, console.User{Name: "otto", Role: console.Operator})
+	restricted.get("").want(200, "View mirror")
+	for _, address := range []string{"", "workers"} {
+		b.get(address).want(200, "invalid document")
+		restricted.get(address).want(200, "Error text hidden").lacks("culprit", "invalid document")
+	}
 
 	target.Fail(nil)
 	livetest.Check(t, apptest.WaitIdle(t, app))

@@ -20,7 +20,7 @@ func TestMountsUnderAnyPrefix(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	app, _ := emptyApp(t)
-	ui := console.Probe{Run: new(probeLog).run}.In(newConsole(t, app, console.Loopback(operator)))
+	ui := console.Probe{Run: new(probeLog).run}.In(newConsole(t, app, admit(operator)))
 	backend, err := url.Parse(serve(t, ui, "/internal/").base)
 	livetest.Check(t, err)
 	transport := new(http.Transport)
@@ -81,7 +81,7 @@ func TestExplainsDatabaseFailuresAndRecovers(t *testing.T) {
 	pool := livetest.RuntimeRole(t, owner, pgsql.DefaultSchema)
 	login := pool.Config().ConnConfig
 	role := pgsql.Quote(login.User)
-	ui := newConsole(t, appOn(t, pool), console.Loopback(viewer))
+	ui := newConsole(t, appOn(t, pool), admit(viewer))
 	b := serve(t, ui, "/")
 	b.get("").want(200)
 	b.get("schedules").want(200)

@@ -44,7 +44,7 @@ func overviewPage(ctx context.Context, r *request) (page, error) {
 	if complete {
 		r.console.trends.observe(&reading)
 	}
-	r.hideOverviewErrors(ctx, &reading)
+	r.hideOverviewErrors(&reading)
 	d := newOverviewData(reading)
 	d.Window, d.Windows = windows[i], windows
 	if complete {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -108,7 +109,7 @@ func TestSchedulesAndTheirRunsArePaged(t *testing.T) {
 		UNION ALL SELECT 'sweep', '', '@daily', 'UTC', 'once', 'forbid', interval '0', now() - interval '2 days', now() - interval '3 days';
 		INSERT INTO daybook.schedule_firings (job, tenant, slot, state, error, started_at, ended_at)
 		SELECT 'report', 'eu/101', now() - n * interval '61 min', 'failed', '<b>run ' || n || '.', now(), now() FROM generate_series(1, 51) n`)
-	b := visit(t, app, viewer)
+	b := visit(t, app, console.User{Role: console.Viewer, Payloads: true})
 	next := func(r response) response {
 		return b.get(html.UnescapeString(regexp.MustCompile(`rel="next" href="([^"]+)"`).FindStringSubmatch(r.body)[1]))
 	}

@@ -31,7 +31,7 @@ func readBuilds(ctx context.Context, r *request, versions []admin.Status) (build
 	if _, cause := reading.Headline(); !reading.Has(overview.PartConsumers) {
 		return nil, unavailable("The projections cannot be read", cause, nil)
 	}
-	r.hideOverviewErrors(ctx, &reading)
+	r.hideOverviewErrors(&reading)
 	for _, c := range reading.Consumers {
 		for _, s := range versions {
 			if s.Name == c.Name && s.Version == c.Version && c.Shadow == (s.Role == "shadow") {
@@ -108,7 +108,7 @@ func projectionPage(ctx context.Context, r *request) (page, error) {
 		v.Ended = &history[0]
 	}
 	for _, a := range history {
-		r.hideErrors(ctx, &a.Error)
+		r.hideErrors(&a.Error)
 		if v.History = append(v.History, projectionActivity(a)); a.State != "" && a.Action == "verify" {
 			v.Verification, v.Outdated = &a, v.Outdated || a.Version != v.Active
 		} else if v.Verification == nil && (startsBuild(a) || a.Action == "repair") {

@@ -49,10 +49,10 @@ func (s resultRow) Onward() button {
 }
 
 // resultRows hides the errors that the user may not read.
-func (r *request) resultRows(ctx context.Context, results []overview.Result) (rows []resultRow) {
+func (r *request) resultRows(results []overview.Result) (rows []resultRow) {
 	for _, result := range results {
 		if result.LastError != nil {
-			r.hideErrors(ctx, &result.LastError.Error)
+			r.hideErrors(&result.LastError.Error)
 		}
 		rows = append(rows, resultRow{result})
 	}
@@ -85,7 +85,7 @@ func resultsPage(ctx context.Context, r *request) (page, error) {
 		Tabs  []resultTab
 		Rows  []resultRow
 		Pager pager
-	}{kind, resultTabs, r.resultRows(ctx, results), r.pager("skip", next)}}, nil
+	}{kind, resultTabs, r.resultRows(results), r.pager("skip", next)}}, nil
 }
 
 // workKindOf returns the kind of the failing work that a problem names. It is empty if the problem covers several works,

@@ -29,7 +29,6 @@ func TestResultsListTheWorstFirst(t *testing.T) {
 	d.get(d.get("").want(200, `href="results?kind=command">View results`).linkTo("results")).want(200, "pay command")
 	d.get("workers").want(200, "pay command View failures in the queue 0 0 10 0 100%", "0 0 14 0 100%", "ann@example").lacks("retired", "nightly")
 
-	livetest.Exec(t, d.pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
 	restricted := visit(t, d.app, viewer)
 	for _, address := range []string{"results", "workers", ""} {
 		restricted.get(address).want(200, "ts code panics", "payload permission").lacks("ann@example", "the carrier is slow")

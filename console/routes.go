@@ -132,10 +132,9 @@ type request struct {
 	schema string
 	pool   *pgxpool.Pool // use only one connection at a time
 
-	development   bool   // the database is for development
-	hasTenants    bool   // set by withTenants
-	notice        string // names a part that the page leaves out
-	personalStore *bool  // whether the store has personal data; nil until hidesErrors has checked
+	development bool   // the database is for development
+	hasTenants  bool   // set by withTenants
+	notice      string // names a part that the page leaves out
 }
 
 // checkQuery rejects parameters that PostgreSQL cannot accept, and those that [url.URL.Query] would silently drop.

@@ -74,7 +74,7 @@ func sagaPage(ctx context.Context, r *request) (page, error) {
 	v.AllItems = r.param("items") == "all"
 	p := page{Template: "saga", Title: v.name(), Badge: v.Status}
 	v.Remedies, p.Actions = v.buttons()
-	r.hideSagaErrors(ctx, &v)
+	r.hideSagaErrors(&v)
 	p.Data = v
 	return p, nil
 }

@@ -108,7 +108,7 @@ func (r *request) awaitAnswer(ctx context.Context, plan admin.Plan) (message str
 	switch {
 	case len(plan.Refusals) > 0:
 		text := refusalPrefix.ReplaceAllString(plan.Refusals[0].Result, "") // the form already names the instance
-		r.hideSagaText(ctx, plan.Saga, plan.Refusals[0].Key, &text)
+		r.hideErrors(&text)
 		return "", conflict("The saga did not accept this result: %s", text)
 	case plan.Done > 0:
 		return "Result recorded.", nil

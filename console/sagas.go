@@ -126,7 +126,7 @@ func (d *sagaList) read(ctx context.Context, r *request, f admin.Filter) error {
 		}
 		for _, s := range found.Sagas {
 			if at := sagaTime(s); !at.Before(since) && (until.IsZero() || at.Before(until)) {
-				d.Instances = append(d.Instances, r.hideSummaryErrors(ctx, s))
+				d.Instances = append(d.Instances, r.hideSummaryErrors(s))
 			}
 		}
 		if d.Saga != "" {

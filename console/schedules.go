@@ -61,10 +61,10 @@ func schedulesPage(ctx context.Context, r *request) (page, error) {
 		d.Timers = d.Timers[:scheduleRows]
 	}
 	for i := range d.Summary.Troubled {
-		r.hideErrors(ctx, &d.Summary.Troubled[i].Error)
+		r.hideErrors(&d.Summary.Troubled[i].Error)
 	}
-	for i, t := range d.Timers {
-		r.hideSagaText(ctx, t.Saga, t.Key, &d.Timers[i].Error)
+	for i := range d.Timers {
+		r.hideErrors(&d.Timers[i].Error)
 	}
 	return page{Template: "schedules", Title: "Schedules", Subtitle: "Cron jobs, and saga timers that should have fired.", Data: d}, err
 }
@@ -95,7 +95,7 @@ func schedulePage(ctx context.Context, r *request) (page, error) {
 		runs, next = runs[:scheduleRows], runs[scheduleRows-1].Slot.Format(time.RFC3339Nano)
 	}
 	for i := range runs {
-		r.hideErrors(ctx, &runs[i].Error)
+		r.hideErrors(&runs[i].Error)
 	}
 	d := scheduleData{Schedule: list[0], Runs: runs, Pager: r.pager("before", next)}
 	if d.Pauses, err = r.schedules().Pauses(ctx, job, tenant, scheduleRows); err != nil {

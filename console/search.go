@@ -18,12 +18,12 @@ type keyMatches struct {
 }
 
 // viewOverview hides what the user may not read.
-func (r *request) viewOverview(ctx context.Context, o browse.Overview) (keyMatches, error) {
-	r.hideMatchErrors(ctx, o.Matches)
+func (r *request) viewOverview(o browse.Overview) (keyMatches, error) {
+	r.hideMatchErrors(o.Matches)
 	for i := range o.Requests {
-		r.hideErrors(ctx, &o.Requests[i].Reason)
+		r.hideErrors(&o.Requests[i].Reason)
 	}
-	return keyMatches{o, r.viewCommands(ctx, o.Commands)}, r.omitCommands(o.Denied)
+	return keyMatches{o, r.viewCommands(o.Commands)}, r.omitCommands(o.Denied)
 }
 
 func (r *request) searchQuery() browse.SearchQuery {
@@ -36,7 +36,7 @@ func searchKey(ctx context.Context, r *request, q browse.SearchQuery) (keyMatche
 	if err != nil {
 		return keyMatches{}, err
 	}
-	return r.viewOverview(ctx, o)
+	return r.viewOverview(o)
 }
 
 func searchTitle(text string) string { return "Results for “" + text + "”" }
@@ -56,7 +56,7 @@ func searchPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Tenant: r.tenant(), Scan: previewScan, Limit: eventsPerPage})
-	r.hideTraceErrors(ctx, t)
+	r.hideTraceErrors(t)
 	if len(matches.Sagas) == 0 {
 		matches.Sagas = t.Sagas
 	}

@@ -77,7 +77,6 @@ func TestSearchNeedsNoTenant(t *testing.T) {
 	d.get("commands?target=812").want(200, "Recently finished", "mail.send 812 in acme-eu done", "not kept")
 	d.get("commands?state=finished&type=mail.send").want(200, "812 in acme-eu done").lacks("receipt-812", "commands-cancel")
 
-	livetest.Exec(t, d.pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('zinc/ann', 'key')")
 	restricted := visit(t, app, viewer)
 	restricted.get("search?q=812").want(200, "receipt-812", "payload permission").lacks("ann@example", parcelContent)
 	restricted.get("commands?state=finished").want(200, "payload permission").lacks("is closed")

@@ -70,7 +70,7 @@ func (c *Console) shardsPage(ctx context.Context, r *request) page {
 			row := &rows[i]
 			err := c.onShard(ctx, r, name, func(ctx context.Context, r *request) (err error) {
 				row.Reading, err = r.console.monitor.Read(ctx, r.pool, r.schema)
-				r.hideOverviewErrors(ctx, &row.Reading)
+				r.hideOverviewErrors(&row.Reading)
 				return err
 			})
 			if row.Shard, row.Down = name, err != nil; row.Down {

@@ -43,7 +43,7 @@ func TestShardsAndTenants(t *testing.T) {
 		return s
 	}
 	open := func(s *daybook.Shards, user console.User) *browser {
-		ui, err := console.ForShards(s, console.Config{Authorize: console.Loopback(user)})
+		ui, err := console.ForShards(s, console.Config{Authorize: admit(user)})
 		livetest.Check(t, err)
 		t.Cleanup(ui.Close)
 		return serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // as behind the application's middleware

@@ -74,7 +74,7 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	if v.Related, err = r.viewOverview(ctx, related); err != nil {
+	if v.Related, err = r.viewOverview(related); err != nil {
 		return page{}, err
 	}
 	v.Tree.Current = v.Selected.ID.String()
@@ -82,7 +82,7 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 	if v.Tree.Trace, err = r.reader().Trace(ctx, query); err != nil {
 		return page{}, err
 	}
-	r.hideTraceErrors(ctx, v.Tree.Trace)
+	r.hideTraceErrors(v.Tree.Trace)
 	for _, s := range v.Tree.Sagas { // their keys may differ from the stream's
 		if !slices.ContainsFunc(v.Related.Sagas, func(o browse.Saga) bool { return o.Name == s.Name && o.Key == s.Key }) {
 			v.Related.Sagas = append(v.Related.Sagas, s)
@@ -173,7 +173,7 @@ func tracePage(ctx context.Context, r *request) (page, error) {
 		query.Scan = wideScan
 	}
 	t, err := r.reader().Trace(ctx, query)
-	r.hideTraceErrors(ctx, t)
+	r.hideTraceErrors(t)
 	v := traceView{Trace: t}
 	if t.Earlier > 0 {
 		v.EarlierURL = r.addressWith("from", t.Earlier)

@@ -128,11 +128,7 @@ func (r *request) showTenants(l tenantList, q overview.TenantQuery) page {
 	l.MoreMoves = max(len(l.Moves)-maxShownMoves, 0)
 	l.Moves = l.Moves[:len(l.Moves)-l.MoreMoves]
 	for i := range l.Moves {
-		for _, text := range []*string{&l.Moves[i].Error, &l.Moves[i].Obstacle} {
-			if *text != "" && !r.user.Payloads { // the error can concern another shard, whose personal data this store does not know of
-				*text = hiddenError
-			}
-		}
+		r.hideErrors(&l.Moves[i].Error, &l.Moves[i].Obstacle)
 	}
 	return page{Template: "tenants", Title: "Tenants", Data: l, Static: !moving,
 		Subtitle: "Each tenant's state and backlog. Those that need attention come first."}

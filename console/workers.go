@@ -65,7 +65,7 @@ func workersPage(ctx context.Context, r *request) (page, error) {
 			switch row := (workerRow{w, p.State == report.Alive, leased}); {
 			case name != "" && w.Name != name:
 			case w.LastError != nil:
-				r.hideErrors(ctx, &row.LastError.Error)
+				r.hideErrors(&row.LastError.Error)
 				fallthrough
 			case w.Restarts > 0:
 				v.Troubled = append(v.Troubled, row)
@@ -74,7 +74,7 @@ func workersPage(ctx context.Context, r *request) (page, error) {
 			}
 		}
 		if name == "" {
-			v.Faults = r.resultRows(ctx, faultsOf(p))
+			v.Faults = r.resultRows(faultsOf(p))
 		}
 		if v.Failing() {
 			failing = append(failing, v)

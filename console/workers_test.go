@@ -20,7 +20,6 @@ func TestWorkersShowLeasesAndLastError(t *testing.T) {
 		CREATE TRIGGER deny BEFORE INSERT ON readmodels.parcels_v1 EXECUTE FUNCTION deny()`)
 	d.order("1")
 	d.await("workers", "failing", "disk full", "no <room> for ann@example", "free or add disk space").lacks("<room>")
-	livetest.Exec(t, d.pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
 	visit(t, d.app, viewer).get("workers").want(200, "disk full", "payload permission").lacks("ann@example")
 	stop()
 	d.await("workers", "stopped").lacks("failing", "holds the lease")

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"log/slog"
@@ -36,6 +37,8 @@ type consoleFlags struct {
 	listen, user, passwordFile string
 	readOnly, hidePayloads     bool
 
+	// folder is the path of the first page. Without a password, it holds the secret token.
+	folder string
 	// anyPort picks a free port if that of listen is taken.
 	anyPort bool
 	// beside, if set, runs while the console is served, and ends it.
@@ -50,7 +53,8 @@ func consoleCommand(s *settings) *cobra.Command {
 		Long: `Serve the web console until interrupted.
 
 Without a password, the console listens only on a loopback address and accepts
-only requests for localhost. Every user of this machine can open it.
+only requests for localhost. The address that it prints has a random token, so
+other users of this machine cannot open it. Each start creates a new token.
 
 Any other address, and any proxy, needs a password of at least 12 characters in
 DAYBOOK_CONSOLE_PASSWORD or --password-file. The console serves plain HTTP, so
@@ -77,7 +81,7 @@ your own login, mount package console in your application.`,
 	cmd.Flags().StringVar(&f.user, "user", "", "`name` to sign in and record actions with (default: admin with a password, else user@host)")
 	cmd.Flags().StringVar(&f.passwordFile, "password-file", "", "`file` that holds the password (default $"+passwordVariable+")")
 	cmd.Flags().BoolVar(&f.readOnly, "read-only", false, "allow no actions")
-	cmd.Flags().BoolVar(&f.hidePayloads, "hide-payloads", false, "hide payloads, custom metadata and saga state")
+	cmd.Flags().BoolVar(&f.hidePayloads, "hide-payloads", false, "hide payloads, custom metadata, states and error texts")
 	return cmd
 }
 
@@ -123,18 +127,19 @@ func checkListen(address string, authenticated bool) error {
 	return nil
 }
 
-// access returns the console's authorizer, and a description of the access that it grants.
-func (f consoleFlags) access(password string) (console.Authorizer, string) {
+// access returns the console's authorizer, the path of the first page, and a description of the access that it grants.
+func (f consoleFlags) access(password string) (_ console.Authorizer, folder, description string) {
 	user, rights := console.User{Role: console.Viewer, Payloads: !f.hidePayloads}, "read-only"
 	if !f.readOnly {
 		user.Role, rights = console.Operator, "actions allowed"
 	}
 	if password == "" {
 		user.Name = cmp.Or(f.user, whoami())
-		return console.Loopback(user), "this machine only, " + rights
+		token := rand.Text()
+		return console.Loopback(user, token), "/" + token + "/", "only with this address and from this machine, " + rights
 	}
 	user.Name = cmp.Or(f.user, "admin")
-	return console.BasicAuth(user, password), "sign in as " + user.Name + ", " + rights
+	return console.BasicAuth(user, password), "/", "sign in as " + user.Name + ", " + rights
 }
 
 // open serves the console of the database, or of all shards.
@@ -142,7 +147,8 @@ func (f consoleFlags) open(ctx context.Context, s *settings, password string) er
 	s.reportsWaits = true // on its pages
 	logs := slog.NewTextHandler(s.errOut, nil)
 	cfg := daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}}
-	authorize, access := f.access(password)
+	authorize, folder, access := f.access(password)
+	f.folder = folder
 	if s.allShards() {
 		return s.withShards(ctx, func(c *placement.Cluster) error {
 			shards := daybook.NewShards(c.Pools, cfg, func(*daybook.App) {})
@@ -175,7 +181,7 @@ func (f consoleFlags) serve(ctx context.Context, out io.Writer, logs slog.Handle
 	if err != nil {
 		return fmt.Errorf("%w: choose another address with --listen", err)
 	}
-	printf(out, "Console:  http://%s/\nDatabase: %s\nAccess:   %s\n", listener.Addr().String(), database, access)
+	printf(out, "Console:  http://%s%s\nDatabase: %s\nAccess:   %s\n", listener.Addr().String(), f.folder, database, access)
 	server := &http.Server{
 		Handler: ui, ErrorLog: slog.NewLogLogger(logs, slog.LevelWarn), MaxHeaderBytes: 64 << 10,
 		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 15 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute,

@@ -61,9 +61,12 @@ func TestConsoleAccess(t *testing.T) {
 		{consoleFlags{}, "", console.User{Name: whoami(), Role: console.Operator, Payloads: true}},
 		{consoleFlags{user: "ada", readOnly: true, hidePayloads: true}, "", console.User{Name: "ada", Role: console.Viewer}},
 	} {
-		r := &http.Request{Host: "localhost", RemoteAddr: "127.0.0.1:1", Header: http.Header{}}
+		authorize, folder, _ := c.flags.access(c.password)
+		r := &http.Request{RequestURI: folder, Host: "localhost", RemoteAddr: "127.0.0.1:1", Header: http.Header{}}
 		r.SetBasicAuth("admin", "right")
-		authorize, _ := c.flags.access(c.password)
+		if _, again, _ := c.flags.access(c.password); c.password == "" && again == folder {
+			t.Errorf("two starts have the same address %s", folder)
+		}
 		if got, _ := authorize(httptest.NewRecorder(), r); got != c.want {
 			t.Errorf("%+v: got %+v", c, got)
 		}
@@ -80,16 +83,21 @@ func TestConsoleServesUntilInterrupted(t *testing.T) {
 	address := regexp.MustCompile(`http://\S+/`)
 	livetest.Eventually(t, "the URL is printed", func() bool { return address.MatchString(out.String()) }, out.String)
 
-	for host, want := range map[string]string{"": "Nothing needs attention", "other.example": "Access denied"} {
-		req, err := http.NewRequestWithContext(t.Context(), "GET", address.FindString(out.String()), nil)
+	printed := address.FindString(out.String())
+	for _, c := range []struct{ url, host, want string }{
+		{printed, "", "Nothing needs attention"},
+		{printed, "other.example", "Access denied"},
+		{regexp.MustCompile(`http://[^/]+/`).FindString(printed), "", "Access denied"},
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), "GET", c.url, nil)
 		livetest.Check(t, err)
-		req.Host, req.Close = host, true
+		req.Host, req.Close = c.host, true
 		res, err := http.DefaultClient.Do(req)
 		livetest.Check(t, err)
 		body, err := io.ReadAll(res.Body)
 		res.Body.Close()
-		if err != nil || !strings.Contains(string(body), want) {
-			t.Errorf("Host %q: the page lacks %q (error %v):\n%s", host, want, err, body)
+		if err != nil || !strings.Contains(string(body), c.want) {
+			t.Errorf("%s with Host %q: the page lacks %q (error %v):\n%s", c.url, c.host, c.want, err, body)
 		}
 	}
 	stop()

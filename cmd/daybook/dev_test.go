@@ -68,7 +68,7 @@ func TestDevRunsAProgramBesideTheConsole(t *testing.T) {
 	})
 	livetest.Eventually(t, "the program starts", func() bool { return strings.Contains(log.String(), "started") })
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.Get(regexp.MustCompile(`http://127.0.0.1:\d+/`).FindString(log.String()) + "streams")
+	response, err := client.Get(regexp.MustCompile(`http://127.0.0.1:\d+/\w+/`).FindString(log.String()) + "streams")
 	livetest.Check(t, err)
 	defer response.Body.Close()
 	page, err := io.ReadAll(response.Body)

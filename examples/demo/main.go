@@ -11,6 +11,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -112,14 +113,17 @@ func runApp(ctx context.Context, pool *pgxpool.Pool, schema string, listener net
 			return err
 		}
 	}
-	ui, err := console.New(app, console.Config{Authorize: localUser})
+	// The console opens only at the printed address, which has this token. A real service checks its own login instead.
+	token := rand.Text()
+	user := console.User{Name: "demo", Role: console.Operator, Payloads: true}
+	ui, err := console.New(app, console.Config{Authorize: console.Loopback(user, token)})
 	if err != nil {
 		return err
 	}
 	defer ui.Close()
 
 	return app.Run(ctx, serve(listener, routes(ui)), func(ctx context.Context) error {
-		fmt.Printf("\nConsole  http://%[1]s/ops/\nMetrics  http://%[1]s/metrics\nSchema   %s\n\n", listener.Addr(), schema)
+		fmt.Printf("\nConsole  http://%[1]s/ops/%[2]s/\nMetrics  http://%[1]s/metrics\nSchema   %[3]s\n\n", listener.Addr(), token, schema)
 		if *join != "" {
 			return nil
 		}

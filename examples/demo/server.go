@@ -6,17 +6,14 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/console"
 )
-
-// localUser admits local requests whose Host header is a loopback name. A real service checks its own login instead.
-var localUser = console.Loopback(console.User{Name: "demo", Role: console.Operator, Payloads: true})
 
 func routes(ui http.Handler) http.Handler {
 	mux := http.NewServeMux()
@@ -24,7 +21,7 @@ func routes(ui http.Handler) http.Handler {
 	mux.Handle("GET /{$}", http.RedirectHandler("/ops/", http.StatusFound))
 	metrics := promhttp.Handler()
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
-		if _, err := localUser(w, r); err != nil {
+		if host := (&url.URL{Host: r.Host}).Hostname(); host != "127.0.0.1" && host != "localhost" { // prevents DNS rebinding
 			http.Error(w, "Open the demo at 127.0.0.1 or localhost.", http.StatusForbidden)
 			return
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
+	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/integration/brokertest"
 )
 
@@ -195,4 +196,9 @@ func (b *browser) screenshot(name string) {
 		check(b.t, err)
 		check(b.t, os.WriteFile(filepath.Join(dir, name+"-"+scheme+".png"), png, 0o644))
 	}
+}
+
+// admit lets every request of a console in as user.
+func admit(user console.User) console.Authorizer {
+	return func(http.ResponseWriter, *http.Request) (console.User, error) { return user, nil }
 }

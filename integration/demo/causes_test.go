@@ -104,7 +104,7 @@ func TestEveryPageTellsWhyASagaCompensates(t *testing.T) {
 		record(key, saleOpened{})
 	}
 	record("803", saleApproved{})
-	ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
+	ui, err := console.New(app, console.Config{Authorize: admit(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
 	check(t, err)
 	t.Cleanup(ui.Close)
 	server := httptest.NewServer(ui)

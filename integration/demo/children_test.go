@@ -129,7 +129,7 @@ func TestConsoleShowsChildrenAsATree(t *testing.T) {
 		_, err = app.Store().Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", key), eventstore.AnyVersion, data))
 		check(t, err)
 	}
-	ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
+	ui, err := console.New(app, console.Config{Authorize: admit(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
 	check(t, err)
 	t.Cleanup(ui.Close)
 	server := httptest.NewServer(ui)

@@ -25,7 +25,7 @@ func TestConsole(t *testing.T) {
 	db := postgrestest.Empty(t)
 	demo := startOn(t, postgrestest.URL(db), "-roles", "api", "-orders", "100")
 	workers := demo.join(t, "-roles", "workers")
-	b := startBrowser(t, demo.url+"/ops/")
+	b := startBrowser(t, demo.url+demo.console)
 	demo.awaitProblems(t, db)
 	visitPages(b)
 

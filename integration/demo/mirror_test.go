@@ -39,7 +39,7 @@ func TestConsoleShowsAMirror(t *testing.T) {
 		_, err := app.Send(acme, key, apptest.Place{Cents: 5})
 		check(t, err)
 	}
-	ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
+	ui, err := console.New(app, console.Config{Authorize: admit(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
 	check(t, err)
 	t.Cleanup(ui.Close)
 	server := httptest.NewServer(ui)

@@ -16,7 +16,7 @@ func TestConsoleShowsEverythingAboutAnOrder(t *testing.T) {
 	const key = "7c9e6679-7425-40de-944b-e07fc1f90ae7"
 	apptest.BusyOrder(t, t.Context(), app, "812", key)
 	check(t, apptest.WaitIdle(t, app))
-	ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
+	ui, err := console.New(app, console.Config{Authorize: admit(console.User{Name: "ann", Role: console.Operator, Payloads: true})})
 	check(t, err)
 	t.Cleanup(ui.Close)
 	server := httptest.NewServer(ui)

@@ -78,7 +78,7 @@ func startLongNames(t *testing.T, repaired *atomic.Bool) (*browser, *daybook.App
 	_, err = app.Store().Append(t.Context(), eventstore.To(eventstore.NewStreamID("shipment", longKey), eventstore.AnyVersion, event))
 	check(t, err)
 
-	ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: longName, Role: console.Operator, Payloads: true})})
+	ui, err := console.New(app, console.Config{Authorize: admit(console.User{Name: longName, Role: console.Operator, Payloads: true})})
 	check(t, err)
 	t.Cleanup(ui.Close)
 	server := httptest.NewServer(ui)

@@ -65,7 +65,8 @@ func eventually(t *testing.T, try func() error) {
 // process is a running demo. It is killed when the test ends.
 type process struct {
 	address  string // host:port
-	url      string // without a path; the console is at /ops/ and the metrics at /metrics
+	url      string // without a path; the metrics are at /metrics
+	console  string // the path of the console, with its token
 	database string // connection URL
 	schema   string
 	cmd      *exec.Cmd
@@ -83,7 +84,7 @@ func (p *process) join(t *testing.T, args ...string) *process {
 	return startOn(t, p.database, append(args, "-join", p.schema)...)
 }
 
-var banner = regexp.MustCompile(`(?s)Console +(http://(\S+))/ops/\n.*Schema +(\S+)\n`)
+var banner = regexp.MustCompile(`(?s)Console +(http://(\S+))(/ops/\w+/)\n.*Schema +(\S+)\n`)
 
 func startOn(t *testing.T, database string, args ...string) *process {
 	t.Helper()
@@ -97,7 +98,7 @@ func startOn(t *testing.T, database string, args ...string) *process {
 		if match == nil {
 			return errors.Join(err, errors.New("the demo has not printed its URL"))
 		}
-		p.url, p.address, p.schema = match[1], match[2], match[3]
+		p.url, p.address, p.console, p.schema = match[1], match[2], match[3], match[4]
 		return nil
 	})
 	return p

@@ -57,8 +57,11 @@ func TestStartAgain(t *testing.T) {
 
 func TestHostCheck(t *testing.T) {
 	demo := startDemo(t, "-orders", "0", "-roles", "api")
-	for _, path := range []string{"/ops/", "/metrics"} {
+	for _, path := range []string{demo.console, "/metrics", "/ops/"} {
 		for host, want := range map[string]int{demo.address: http.StatusOK, "localhost": http.StatusOK, "example.test": http.StatusForbidden} {
+			if path == "/ops/" { // it lacks the token
+				want = http.StatusForbidden
+			}
 			request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, demo.url+path, nil)
 			check(t, err)
 			request.Host = host

@@ -29,7 +29,7 @@ func TestTimesShowInTheReadersZone(t *testing.T) {
 		livetest.Exec(t, db, `SET session_replication_role = replica;
 			UPDATE daybook.events SET recorded_at = '`+at+`' WHERE type = 'order.`+key+`'; RESET session_replication_role`)
 	}
-	ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: "ann", Role: console.Viewer})})
+	ui, err := console.New(app, console.Config{Authorize: admit(console.User{Name: "ann", Role: console.Viewer})})
 	check(t, err)
 	t.Cleanup(ui.Close)
 	server := httptest.NewServer(ui)

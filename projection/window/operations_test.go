@@ -90,11 +90,12 @@ func TestConsoleShowsWindows(t *testing.T) {
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { app.Project(window.New(counting("clicks"))) })
 	app.Settle(t)
-	c, err := console.New(app.App, console.Config{Authorize: console.Loopback(console.User{Name: "test", Role: console.Operator})})
+	c, err := console.New(app.App, console.Config{Authorize: func(http.ResponseWriter, *http.Request) (console.User, error) {
+		return console.User{Name: "test", Role: console.Operator}, nil
+	}})
 	livetest.Check(t, err)
 	defer c.Close()
 	request, response := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/projection?name=clicks", nil), httptest.NewRecorder()
-	request.RemoteAddr = "127.0.0.1:1234"
 	c.ServeHTTP(response, request)
 	expect(t, "status", response.Code, http.StatusOK)
 	for text, want := range map[string]bool{"clicks": true, "projection-rebuild": true, "projection-verify": false} {

@@ -34,7 +34,7 @@ var tableRules = map[string]tableRule{
 		reads: "consumers failed_commands letters operations outbox projection_erasures projection_versions queued_commands ranges saga_commands saga_history saga_inputs sagas",
 		calls: "delete_streams erase_all_copies erase_reports erase_results erase_tags remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
-	"internal/ops/browse": {reads: "command_types erasures event_tags events failed_commands letters operations outbox outbox_tails outcomes queued_commands redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
+	"internal/ops/browse": {reads: "command_types erasures event_tags events failed_commands letters operations outbox outbox_tails outcomes queued_commands redrives saga_commands saga_history saga_plans sagas shapes streams"},
 	"internal/dispatch/commandadmin": {
 		reads: "command_lanes command_types operations outbox outcomes queued_commands saga_commands saga_history",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction

@@ -46,11 +46,12 @@ func TestMetricsAndTheConsoleShowTheOutageOfAMirror(t *testing.T) {
 SELECT EXISTS (SELECT FROM daybook.processes p, daybook.mirror_marks m WHERE strpos(p.workers::text, $1) > 0 AND m.state = 'failed')`, email)
 
 	for _, payloads := range []bool{false, true} {
-		ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: "vic", Role: console.Viewer, Payloads: payloads})})
+		ui, err := console.New(app, console.Config{Authorize: func(http.ResponseWriter, *http.Request) (console.User, error) {
+			return console.User{Name: "vic", Role: console.Viewer, Payloads: payloads}, nil
+		}})
 		livetest.Check(t, err)
 		defer ui.Close()
 		request, response := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/", nil), httptest.NewRecorder()
-		request.RemoteAddr = "127.0.0.1:1"
 		ui.ServeHTTP(response, request)
 		page := response.Body.String()
 		if !strings.Contains(page, `id="mirror-search"`) || strings.Contains(page, email) != payloads || strings.Contains(page, "<b>"+email) {
