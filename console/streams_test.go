@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/browse"
@@ -148,7 +149,7 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 	openTab(t, app.App, "812") // without a correlation ID
 	livetest.Until(t, app.Pool, "the saga is stuck", `SELECT EXISTS (SELECT FROM daybook.sagas WHERE stuck <> '')`)
 	id := livetest.QueryValue[string](t, app.Pool, `SELECT correlation_id FROM daybook.sagas`)
-	b := visit(t, app.App, viewer)
+	b := visit(t, app.App, console.User{Role: console.Viewer, Payloads: true})
 	for _, address := range []string{"search?q=812", "search?q=Tab+812", "search?q=tab-812", "search?q=" + id, "stream?id=tab-812", "trace?id=" + id} {
 		b.get(address).want(200, "billing 812 stuck print", "out of paper", "saga?key=812&run=1&saga=billing", "stream?id=tab-812")
 	}
