@@ -28,7 +28,10 @@ import (
 
 // This file tests the life cycle of App. The tests of its features are in internal/checks/e2e.
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	livetest.RunChild(runOwner)
+	goleak.VerifyTestMain(m)
+}
 
 // newDatabase returns a pool on a new database without events, and a function that drops the database. An application
 // calls pgxpool.New instead.

@@ -25,7 +25,7 @@ const startTime = 5 * time.Second
 // Health returns the App's status, with one part per component. It queries the database.
 //
 // The App is ready while it runs and its store accepts commands. Without the [API] role, its workers must be ready too.
-// The App is not ready while a projection is unreadable because its rebuild has not finished.
+// The App is not ready before it can read all its projections, nor while a rebuild that makes progress keeps one unreadable.
 //
 // Any other problem, such as a broker outage or a dead letter, sets State to "degraded" and names the cause in Reason.
 // Such problems affect all replicas alike, so failing readiness would turn them into an outage. Alert on State !=
@@ -95,7 +95,7 @@ func (a *App) componentHealth(ctx context.Context) eventstore.Health {
 	if reason := a.limit.Shortage(); reason != "" {
 		include(eventstore.Health{Component: "connections", Ready: true, State: "degraded", Reason: reason}, false)
 	}
-	for _, part := range a.wiring.Deployed().Health(ctx, a.healthDB(r), a.cfg.Schema, &a.latency) {
+	for _, part := range a.wiring.Deployed().Health(ctx, a.healthDB(r), a.cfg.Schema, &a.latency, &r.served) {
 		include(part, true)
 	}
 	started := true

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -45,6 +46,8 @@ type runtime struct {
 	// started is when Run started the workers. It is set before the phase becomes running.
 	started time.Time
 	status  overview.StatusCache
+	// served is set once all projections have been readable.
+	served atomic.Bool
 	// provisional is set if the App was opened without the start-up checks; see [App.allowHandlers].
 	provisional bool
 	// stopReplays is set on a development database; see [preflight.Checker.WatchReplays].
@@ -176,7 +179,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		return err
 	}
 	if r.pool == nil {
-		if r.pool, err = a.openWorkerPool(pool.Config()); err != nil {
+		if r.pool, err = a.openWorkerPool(pool.Config(), pooler); err != nil {
 			return err
 		}
 	}

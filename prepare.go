@@ -57,8 +57,11 @@ func (a *App) connectForStart(ctx context.Context) (*startConns, error) {
 	return &startConns{temporary: pool, pooler: pooler, check: a.checks.Start}, nil
 }
 
-func (a *App) openWorkerPool(cfg *pgxpool.Config) (*service.Pool, error) {
-	return service.Open(a.pool, cfg, int(a.cfg.workerConns()))
+func (a *App) openWorkerPool(cfg *pgxpool.Config, pooler bool) (*service.Pool, error) {
+	if pooler || a.cfg.Store.SessionPooler { // a pooler's sessions outlast its clients
+		return service.Open(a.pool, cfg, int(a.cfg.workerConns()))
+	}
+	return service.OpenDirect(a.pool, cfg, int(a.cfg.workerConns()))
 }
 
 // prepare implements Prepare of [App.Describe].
@@ -75,7 +78,7 @@ func (a *App) prepare(ctx context.Context) (err error) {
 	}
 	defer a.prepared.Store(conns) // not sooner, because a projection's Setup may open the App
 	if a.cfg.hasWorkers() {
-		if conns.workers, err = a.openWorkerPool(conns.temporary.Config()); err != nil {
+		if conns.workers, err = a.openWorkerPool(conns.temporary.Config(), conns.pooler); err != nil {
 			return err
 		}
 	}

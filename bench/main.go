@@ -141,6 +141,7 @@ var groups = []group{
 	{"tenants/shards", tenantFigures(tenants.Shards)},
 	{"tenants/move", tenantFigures(tenants.Move)},
 	{"recovery/crash", crashRecoveryFigures},
+	{"recovery/takeover", takeoverFigures},
 	{"recovery/backlog", backlogRecoveryFigures},
 	{"peers/append", withPeers(peerAppendFigures)},
 	{"peers/command", withPeers(peerCommandFigures)},

@@ -19,6 +19,17 @@ func crashRecoveryFigures(ctx context.Context, e *env) ([]figure, error) {
 	return []figure{newFigure("recovery", "rate of queued commands after two kill -9", "", "two clean restarts", 0.8, true, divide(rates[0], rates[1]))}, nil
 }
 
+func takeoverFigures(ctx context.Context, e *env) ([]figure, error) {
+	longestWait := func(ctx context.Context, pool *pgxpool.Pool, _ bool) (float64, error) {
+		return recovery.LongestWait(ctx, pool)
+	}
+	waits, err := compare("longest wait (s)", recoverySide(ctx, e, "killed", longestWait, true))
+	if err != nil {
+		return nil, err
+	}
+	return []figure{newFigure("recovery", "longest wait of a token read after kill -9 of the views' process", "s", "", 1.5, false, waits[0])}, nil
+}
+
 func backlogRecoveryFigures(ctx context.Context, e *env) ([]figure, error) {
 	times, err := compare("time to drain (ms)",
 		recoverySide(ctx, e, "tenants", recovery.DrainTime, true), recoverySide(ctx, e, "no tenants", recovery.DrainTime, false))

@@ -44,7 +44,7 @@ func newApp(pool *pgxpool.Pool) *daybook.App {
 	return app
 }
 
-// IsWorker reports whether [CommandRate] has started this process, which must then call [Work].
+// IsWorker reports whether [CommandRate] or [LongestWait] has started this process, which must then call [Work].
 func IsWorker() bool { return os.Getenv(serverVar) != "" }
 
 // Work runs an App until the standard input is closed.
@@ -59,7 +59,11 @@ func Work(ctx context.Context) error {
 		return err
 	}
 	defer pool.Close()
-	app := newApp(pool)
+	build := newApp
+	if os.Getenv(viewsVar) != "" {
+		build = newReplica
+	}
+	app := build(pool)
 	defer app.Close()
 	return app.Run(ctx, func(context.Context) error {
 		_, err := io.Copy(io.Discard, os.Stdin)
@@ -98,7 +102,7 @@ func CommandRate(ctx context.Context, pool *pgxpool.Pool, kill bool) (_ float64,
 	defer context.AfterFunc(ctx, func() { _ = s.handled.Close() })()
 	defer func() { err = errors.Join(err, s.stop(false)) }()
 	for range 1 + restarts {
-		if err := errors.Join(s.stop(kill), s.start(ctx)); err != nil {
+		if err := errors.Join(s.stop(kill), s.start(ctx, processes)); err != nil {
 			return 0, err
 		}
 		if _, err := s.burst(ctx, 1); err != nil { // waits for the takeover
@@ -117,14 +121,15 @@ func CommandRate(ctx context.Context, pool *pgxpool.Pool, kill bool) (_ float64,
 	return bursts * burstSize / total.Seconds(), nil
 }
 
-func (s *service) start(ctx context.Context) error {
+func (s *service) start(ctx context.Context, n int, env ...string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	for range processes {
+	for range n {
 		w := worker{Cmd: exec.CommandContext(ctx, self)}
 		w.Env = append(os.Environ(), serverVar+"="+s.pool.Config().ConnString(), databaseVar+"="+s.pool.Config().ConnConfig.Database)
+		w.Env = append(w.Env, env...)
 		w.Stdout = s.output
 		w.Stderr = os.Stderr
 		if w.input, err = w.StdinPipe(); err != nil {

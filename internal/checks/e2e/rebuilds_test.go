@@ -50,7 +50,7 @@ func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 	defer release()
 	next := reshapedStatus(func() { <-gate })
 	api := apptest.Start(t, apptest.New(t, pool, withProjection(next), daybook.API))
-	awaitHealth(t, api, true, "degraded", "no worker")
+	awaitHealth(t, api, false, "unavailable", "no worker")
 	worker := apptest.Start(t, apptest.New(t, pool, withProjection(next), daybook.Workers))
 	awaitHealth(t, api, false, "unavailable", "reads fail")
 	awaitHealth(t, old, true, "running", "")
@@ -68,7 +68,7 @@ func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 	}
 }
 
-func TestAFailedRebuildDegradesTheApp(t *testing.T) {
+func TestAFailedRebuildKeepsTheNewReleaseUnready(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
 	pool := pgtest.New(t)
@@ -78,7 +78,7 @@ func TestAFailedRebuildDegradesTheApp(t *testing.T) {
 
 	app := daybook.New(pool, daybook.Config{Roles: []daybook.Role{daybook.Projections}, Projections: projection.Config{Attempts: 1, OnFailure: projection.Stop}})
 	app.Project(reshapedStatus(func() { panic("faulty fold") }))
-	awaitHealth(t, apptest.Start(t, app), true, "degraded", "position 1")
+	awaitHealth(t, apptest.Start(t, app), false, "unavailable", "position 1")
 	apptest.WantError(t, apptest.WaitIdle(t, app), "order_status", "position 1")
 	livetest.Check(t, apptest.WaitIdle(t, old))
 	apptest.WantStatus(t, pool, apptest.OrderStatus, "1", "placed")

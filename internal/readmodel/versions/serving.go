@@ -163,14 +163,20 @@ func MayReturn(builds []Build, b Build) bool {
 		!active.IsInline() && active.State == "running" && len(active.Owners) == 0
 }
 
+// isReadable reports whether a program with the given version can read its projection.
+func isReadable(builds []Build, version int) bool {
+	own, known := Find(builds, version)
+	_, readable := Serving(builds, version)
+	return readable || !known || !own.IsView() && len(own.Tables) == 0 // a handler projection without Tables is always readable
+}
+
 // Health reports the rebuild state of a projection for a program with the given version. Component is left empty.
 //
 // The projection is unready only while reads fail and will recover without help. A state that needs an operator or a
 // worker is reported as degraded instead, because it affects all replicas alike.
 func Health(builds []Build, version int) eventstore.Health {
-	own, known := Find(builds, version)
-	_, readable := Serving(builds, version)
-	readable = readable || !known || !own.IsView() && len(own.Tables) == 0 // a handler projection without Tables is always readable
+	own, _ := Find(builds, version)
+	readable := isReadable(builds, version)
 	b, unfinished := Unfinished(builds, version)
 
 	h := eventstore.Health{Ready: true, State: parking.Degraded}

@@ -9,6 +9,7 @@
 //
 //   - Only the database decides whether a lease holds. A worker that was replaced, even while it was frozen, cannot
 //     commit: commit_batch raises an error in the round trip of the COMMIT.
+//   - A lease of a projection, saga or inbox also ends with the sessions of its owner; see [registry.AbandonedSQL].
 //   - After an error that leaves a commit in doubt, the worker acquires the lease again, which reloads its state.
 //   - An unavailable database is waited for indefinitely. Only a [StopError] ends a worker before its context does.
 //   - Workers on one pool renew, poll and release their leases, and advance idle checkpoints, in one statement each.

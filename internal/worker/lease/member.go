@@ -47,17 +47,18 @@ type Unowned struct {
 // Balance makes workers share their segments with other processes. There must be one worker for each segment of a
 // consumer, all with the same configuration. Call it before [Run].
 func Balance(workers ...*Worker) *Member {
-	m := &Member{ref: workers[0].spec.Ref, cfg: workers[0].cfg, name: service.OwnerName(), changed: make(chan struct{})}
+	m := &Member{ref: workers[0].spec.Ref, cfg: workers[0].cfg, changed: make(chan struct{})}
 	for _, w := range workers {
-		w.member, w.owner, w.log = m, m.name+w.spec.OwnerSuffix, w.log.With("segment", w.spec.Segment)
+		w.member, w.name, w.log = m, workers[0].name, w.log.With("segment", w.spec.Segment)
 	}
 	return m
 }
 
-// reset clears the state of the previous run.
-func (m *Member) reset() {
+// reset names the member, and clears the state of the previous run.
+func (m *Member) reset(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.name = name
 	m.names, m.err, m.stopped, m.stopReason, m.unowned, m.readAt = nil, nil, false, "", nil, time.Time{}
 }
 
@@ -234,7 +235,7 @@ func (m *Member) refresh(ctx context.Context, pool *service.Pool, heartbeat bool
 		if err != nil {
 			return err
 		}
-		return db.QueryRow(ctx, pgsql.Expand(membersSQL, m.ref.Store), m.ref.Name, m.ref.Version).Scan(&names, &unowned)
+		return db.QueryRow(ctx, pgsql.Expand(membersSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name).Scan(&names, &unowned)
 	})
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -282,11 +283,12 @@ WITH gone AS (
 INSERT INTO {schema}.members (consumer, version, owner, expires_at) VALUES ($1, $2, $3, clock_timestamp() + make_interval(secs => $4))
 ON CONFLICT (consumer, version, owner) DO UPDATE SET expires_at = excluded.expires_at`
 
-	membersSQL = `
-SELECT ARRAY(SELECT m.owner FROM {schema}.members m
-              WHERE m.consumer = $1 AND m.version = $2 AND m.expires_at BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'
-              ORDER BY m.owner),
-       ` + registry.UnownedSQL
-
 	leaveSQL = `DELETE FROM {schema}.members WHERE consumer = $1 AND version = $2 AND owner = $3`
 )
+
+var membersSQL = `
+SELECT ARRAY(SELECT m.owner FROM {schema}.members m
+              WHERE m.consumer = $1 AND m.version = $2 AND m.expires_at BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'
+                AND NOT ` + registry.AbandonedSQL("m.consumer", "m.version", "m.owner", "$3::text") + `
+              ORDER BY m.owner),
+       ` + registry.UnownedSQL

@@ -94,7 +94,8 @@ type ReportedSource interface{ Report() report.Worker }
 type Worker struct {
 	spec   Spec
 	cfg    Config
-	owner  string
+	name   string // shared with the other workers of its member
+	owner  string // the name with its suffixes; set by Run
 	log    *slog.Logger
 	member *Member // nil if the segments are not balanced
 
@@ -121,7 +122,7 @@ func NewWorker(spec Spec, cfg Config) *Worker {
 		log = log.With("shadow", true)
 	}
 	return &Worker{
-		spec: spec, cfg: cfg, owner: service.OwnerName() + spec.OwnerSuffix,
+		spec: spec, cfg: cfg, name: service.OwnerName(),
 		log:    log,
 		status: Status{State: Standby, Since: time.Now()},
 	}
@@ -234,9 +235,10 @@ func Run(ctx context.Context, pool *service.Pool, workers ...*Worker) (hung []st
 	members := map[*Member]bool{}
 	ended := make([]chan struct{}, len(workers))
 	for i, w := range workers {
+		w.owner = w.name + pool.Session + w.spec.OwnerSuffix
 		if m := w.member; m != nil && !members[m] {
 			members[m] = true
-			m.reset()
+			m.reset(w.name + pool.Session)
 			all.Go(func() { m.run(ctx, pool) })
 		}
 		reporter := pool.Reporter(w.spec.Store)

@@ -39,15 +39,16 @@ type traits struct {
 	projection   bool
 	retirable    bool
 	leavesCopies bool
+	fenced       bool
 }
 
 var kinds = map[Kind]traits{
-	Projection: {reads: FromSource, projection: true},
+	Projection: {reads: FromSource, projection: true, fenced: true},
 	Inline:     {reads: FromQueue, projection: true},
-	Saga:       {reads: FromSource},
+	Saga:       {reads: FromSource, fenced: true},
 	Dispatcher: {reads: FromCommands, title: "The command dispatcher", retirable: true},
 	Relay:      {reads: FromOutbox, title: "The outbox relay", retirable: true, leavesCopies: true},
-	Inbox:      {reads: FromBroker, retirable: true, leavesCopies: true},
+	Inbox:      {reads: FromBroker, retirable: true, leavesCopies: true, fenced: true},
 }
 
 // Kinds returns the kinds that this release knows, sorted.
@@ -77,6 +78,9 @@ func (k Kind) IsRetirable() bool { return kinds[k].retirable }
 
 // LeavesCopies reports whether k may leave copies of any event where a deletion does not reach.
 func (k Kind) LeavesCopies() bool { return kinds[k].leavesCopies }
+
+// isFenced reports whether k does its work in the transaction that moves its checkpoint.
+func (k Kind) isFenced() bool { return kinds[k].fenced }
 
 // KindSQL returns a condition that is true if column holds a kind for which is returns true.
 func KindSQL(column string, is func(Kind) bool) string {

@@ -74,7 +74,8 @@ u AS (
          restarted_at = CASE WHEN `+crashedSQL+` THEN statement_timestamp() ELSE s.restarted_at END,
          restarts_settle_at = CASE WHEN `+crashedSQL+` THEN clock_timestamp() + make_interval(secs => $5::float8 + greatest(2 * $5::float8, 5)) ELSE s.restarts_settle_at END
     FROM c
-   WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND c.state <> 'paused' AND (`+leaseEnded+` OR s.owner = $4)
+   WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND c.state <> 'paused'
+     AND (`+leaseEnded+` OR s.owner = $4 OR `+AbandonedSQL("$1", "$2", "s.owner", "$4")+`)
   RETURNING s.epoch, s.parked_rev, s.floor, s.first_partition, s.last_partition, s.restarts, s.restarted_at = statement_timestamp()),
 r AS (
   UPDATE {schema}.consumers AS x SET state = 'running', reason = '', since = clock_timestamp()

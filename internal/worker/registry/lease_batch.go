@@ -29,12 +29,13 @@ const (
 // LeaseOp is one statement for any number of leases of one store.
 type LeaseOp string
 
-const (
-	// Poll answers OK if the lease can be taken, else Paused or Owned.
-	Poll LeaseOp = `
-SELECT r.n, CASE WHEN ` + consumerPaused + ` THEN 'paused' WHEN ` + leaseEnded + ` OR s.owner = r.owner THEN 'ok' ELSE 'owned' END
-  FROM ` + requestedSegments
+// Poll answers OK if the lease can be taken, else Paused or Owned.
+var Poll = LeaseOp(`
+SELECT r.n, CASE WHEN ` + consumerPaused + ` THEN 'paused'
+                 WHEN ` + leaseEnded + ` OR s.owner = r.owner OR ` + AbandonedSQL("r.consumer", "r.version", "s.owner", "r.owner") + ` THEN 'ok' ELSE 'owned' END
+  FROM ` + requestedSegments)
 
+const (
 	// PollParked answers OK if no operator has changed the segment's dead letters and no redrive is running.
 	PollParked LeaseOp = `
 SELECT r.n, 'ok' FROM ` + requestedSegments + `

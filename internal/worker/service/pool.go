@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // MinConns is the smallest size that [Open] accepts.
@@ -43,6 +45,8 @@ type Pool struct {
 	Hooks *instrument.Hooks
 	// Roles are the roles of that App.
 	Roles []string
+	// Session ends the names of the pool's workers and reports. It is empty unless the pool is from [OpenDirect].
+	Session string
 	// Shared holds the state of packages that batch statements across components, under keys of their own.
 	Shared sync.Map
 
@@ -60,13 +64,24 @@ type Pool struct {
 // Open returns a pool of at most maxConns connections, for components that were created from the application's pool
 // user. It connects on demand, using cfg.
 func Open(user *pgxpool.Pool, cfg *pgxpool.Config, maxConns int) (*Pool, error) {
+	return openWithin(user, cfg, maxConns, 0)
+}
+
+// OpenDirect is [Open] for connections that lead through no pooler. Other processes notice at once when its sessions
+// have ended; see [registry.SessionEndedSQL].
+func OpenDirect(user *pgxpool.Pool, cfg *pgxpool.Config, maxConns int) (*Pool, error) {
+	return openWithin(user, cfg, maxConns, 1+rand.Int64N(1<<56))
+}
+
+func openWithin(user *pgxpool.Pool, cfg *pgxpool.Config, maxConns int, sessionKey int64) (*Pool, error) {
 	if maxConns < MinConns {
 		return nil, fmt.Errorf("service: open pool: %d connections are too few: allow at least %d", maxConns, MinConns)
 	}
-	return open(user, cfg.Copy(), maxConns-2, 1, 0)
+	return open(user, cfg.Copy(), maxConns-2, 1, 0, sessionKey)
 }
 
-func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) (*Pool, error) {
+// open takes no session lock if sessionKey is 0.
+func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int, sessionKey int64) (*Pool, error) {
 	pgsql.CloseIdle(cfg, maxIdle)
 	if cfg.ShouldPing == nil { // a broken idle connection costs one retry; a ping would cost a round trip per batch
 		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
@@ -76,8 +91,14 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 	watchdog := new(pgsql.Watchdog)
 	watchdog.Watch(cfg)
 	pgsql.Configure(cfg, func(c *pgx.ConnConfig) { watchConn(c, latency) })
+	var session string
+	leases, background := cfg, cfg
+	if sessionKey != 0 {
+		session = registry.SessionSuffix(sessionKey)
+		leases, background = withSessionLock(cfg, sessionKey)
+	}
 	var err error
-	sized := func(n int) (db *pgxpool.Pool) {
+	sized := func(cfg *pgxpool.Config, n int) (db *pgxpool.Pool) {
 		if cfg.MaxConns = int32(n); n > 0 && err == nil {
 			db, err = pgsql.NewPool(context.Background(), cfg)
 		}
@@ -85,7 +106,7 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 	}
 	slots := max(work-1, 1) // handlers leave one connection for short statements
 	p := &Pool{
-		Work: sized(work), Leases: sized(reserve), Background: sized(reserve), overflow: sized(overflow),
+		Work: sized(cfg, work), Leases: sized(leases, reserve), Background: sized(background, reserve), overflow: sized(cfg, overflow), Session: session,
 		Latency: latency, Watchdog: watchdog, user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
 	}
 	if p.handlers = p.Work; work == 1 { // handlers may need the only connection, so short statements use Background
@@ -96,6 +117,19 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 		return nil, err
 	}
 	return p, nil
+}
+
+// withSessionLock returns the configurations of the two pools whose connections hold the session lock. One of them
+// keeps it while the other reconnects. Work holds none, because a handler's statement can outlast its process.
+func withSessionLock(cfg *pgxpool.Config, key int64) (leases, background *pgxpool.Config) {
+	background = cfg.Copy()
+	pgsql.AfterConnect(background, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.PgConn().Exec(ctx, fmt.Sprintf("SELECT pg_advisory_lock_shared(%d)", key)).Close()
+	})
+	const unlimited = 100 * 365 * 24 * time.Hour // a connection that was closed for its age would look like a crash
+	leases = background.Copy()
+	leases.MaxConnLifetime, leases.MaxConnIdleTime = unlimited, unlimited
+	return leases, background
 }
 
 // OpenSide returns a pool of one connection, for a worker whose long statements must not hold a connection of a [Pool].
@@ -142,7 +176,7 @@ func join(ctx context.Context, user *pgxpool.Pool) (p *Pool, leave func(), err e
 	sharedMu.Lock()
 	defer sharedMu.Unlock()
 	if p = shared[user]; p == nil {
-		if p, err = open(user, user.Config(), defaultWork, defaultReserve, defaultOverflow); err != nil {
+		if p, err = open(user, user.Config(), defaultWork, defaultReserve, defaultOverflow, 0); err != nil {
 			return nil, nil, err
 		}
 		shared[user] = p

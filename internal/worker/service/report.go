@@ -34,6 +34,7 @@ func (p *Pool) Reporter(schema string) *report.Reporter {
 			all.bySchema = map[string]*report.Reporter{}
 		}
 		r := newReporter(schema, p.Roles, p.Leases, p.Latency, reportTimeout)
+		r.ID += p.Session
 		if all.bySchema[schema] = r; !all.stopped {
 			all.stops = append(all.stops, r.Start())
 		}
