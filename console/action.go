@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
@@ -20,7 +21,7 @@ import (
 
 const (
 	maxFormBytes   = 256 << 10
-	maxReasonBytes = 500
+	maxReasonRunes = 500 // every operator API takes the 2,000 bytes that these can have
 	maxSubmissions = 1024
 	// workerTimeout limits the wait for a worker to accept an action. A later refusal appears in the history.
 	workerTimeout = 4 * time.Second
@@ -33,6 +34,7 @@ type actionFunc func(context.Context, *request) (action, error)
 type action struct {
 	Title, Text string
 	Facts       []fact
+	Warning     string  // shown above the inputs
 	Inputs      []input // the fields above the reason
 	Hidden      []fact  // the fields that the form sends back unchanged
 	Button      string
@@ -131,8 +133,8 @@ func (a action) check(r *request) error {
 	switch reason := r.reason(); {
 	case reason == "":
 		return badRequest("Enter a reason.")
-	case len(reason) > maxReasonBytes:
-		return badRequest("The reason has %d bytes. Shorten it to %d.", len(reason), maxReasonBytes)
+	case utf8.RuneCountInString(reason) > maxReasonRunes:
+		return badRequest("The reason has %d characters. Shorten it to %d.", utf8.RuneCountInString(reason), maxReasonRunes)
 	case r.http.PostForm.Get("state") != a.fingerprint():
 		return conflict("The state has changed since you opened this form. Check the details and confirm again.")
 	}

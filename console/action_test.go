@@ -59,7 +59,7 @@ func TestActionNeedsConfirmationAndReason(t *testing.T) {
 	b.send("POST", "schedules", nil).want(405)
 	b.send("POST", "probe", url.Values{"reason": {"unconfirmed"}}).want(400, "not confirmed")
 	b.send("POST", "probe", form(" \t")).want(400, "Enter a reason")
-	b.send("POST", "probe", form(strings.Repeat("é", 251))).want(400, "502 bytes")
+	b.send("POST", "probe", form(strings.Repeat("é", 501))).want(400, "501 characters")
 	b.send("POST", "probe", form(strings.Repeat("x", 300_000))).want(400, "262,144 bytes")
 	b.send("POST", "probe", form("fail")).want(409, "the saga has ended", `value="fail"`)
 	log.want(t)

@@ -107,6 +107,10 @@ func selectionAction(verb string) actionFunc {
 			a.Danger = true
 			a.Text = "Unfinished commands are cancelled, and failed ones are dismissed. A running attempt may still take effect. This cannot be reversed."
 		}
+		if verb == "cancel" && s.Failed == s.Commands {
+			a.Button = "Dismiss " + plural(s.Commands, "command")
+			a.Text = "The failed commands leave the list, and are not executed again. Effects of their attempts are not undone. This cannot be reversed."
+		}
 		if len(s.LeftOut) > 0 {
 			a.Facts = append(a.Facts, fact{"Left out", s.LeftOutText()})
 		}

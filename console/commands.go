@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -125,13 +126,17 @@ func (l commandList) Narrowed() bool {
 	return l.Query != commandadmin.Query{State: l.State, Tenant: l.Tenant}
 }
 
-// Buttons returns the actions on all commands that match the filter. Without a filter there are none.
+// Buttons returns the actions on all commands that match the filter, if they apply to one on this page. Without a
+// filter there are none.
 func (l commandList) Buttons() (all []button) {
-	if l.Query == (commandadmin.Query{}) || l.ListsFinished() || len(l.Commands) == 0 && l.Pager.Next == "" {
+	if l.Query == (commandadmin.Query{}) || l.ListsFinished() {
 		return nil
 	}
-	if l.State != commandadmin.Queued {
+	if slices.ContainsFunc(l.Commands, commandView.CanRetry) {
 		all = append(all, button{"Retry all that match", commandsLink("commands-retry", l.Query), ""})
+	}
+	if !slices.ContainsFunc(l.Commands, commandView.CanCancel) {
+		return all
 	}
 	label := "Cancel all that match"
 	if l.State == commandadmin.Failed {

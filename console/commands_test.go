@@ -114,6 +114,8 @@ func TestCommandTypeIsPausedAndItsCommandsAreChanged(t *testing.T) {
 	d.act("command-resume?type=parcel.mail", "over").want(200)
 	d.await("command?id="+later, "not retried automatically")
 	d.await("commands-retry?state=failed", "Retry 3 commands?")
+	failed := d.get("commands?state=failed").want(200, "Retry all that match", "Dismiss all that match")
+	d.get(failed.linkTo("commands-cancel?")).want(200, "Dismiss 3 commands?").lacks("Cancel 3")
 	form = d.get("commands-retry?state=failed").form("fixed")
 	form.Set("count", "2")
 	d.send(http.MethodPost, "commands-retry?state=failed", form).want(409, "3 commands are selected by now, not 2")
@@ -142,6 +144,7 @@ func TestCommandOfSagaLinksToIt(t *testing.T) {
 	})()
 	d.order("1")
 	list := d.await("commands?state=running", "the carrier is closed").offers("")
+	list.lacks("Retry all that match", "Cancel all that match") // an operator acts on the saga
 	d.get(list.linkTo("saga?")).want(200, "delivery 1", "Record result of ship")
 	d.get("sagas?saga=delivery&state=retrying").want(200, "delivery 1")
 	d.get(list.linkTo("command?")).want(200, "Act on it from the saga's page").offers("")

@@ -18,5 +18,6 @@ func TestFindingsPage(t *testing.T) {
 		{Code: "some-risk", Subject: "<script>", Cause: "a cause", Remedy: "a remedy"},
 		{Code: "known-risk", Cause: "another cause", Accepted: true},
 	}))
-	viewer.get("findings").want(200, "some-risk", "open a cause a remedy", "known-risk accepted another cause", "shop")
+	viewer.get("findings").want(200, "some-risk", "open a cause a remedy", "known-risk accepted another cause", "shop",
+		`Accept: []string{"some-risk:<script>"}`).lacks("<script>", "known-risk&#34;")
 }

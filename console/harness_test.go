@@ -21,7 +21,10 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	livetest.RunChild(runMirroredView)
+	goleak.VerifyTestMain(m)
+}
 
 var (
 	operator = console.User{Name: "ada", Role: console.Operator, Payloads: true}

@@ -77,9 +77,9 @@ func (d overviewData) Fix(p overview.Problem) *button {
 	case p.Kind == overview.CommandsFailed:
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Failed)}
 	case p.Kind == overview.CommandsRetrying:
-		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Running)}
+		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Running, "type", s.CommandType)}
 	case s.CommandType != "":
-		return &button{Label: "View commands", URL: link("commands")}
+		return &button{Label: "View commands", URL: link("commands", "type", s.CommandType)}
 	case p.Kind == overview.Findings:
 		return &button{Label: "View findings", URL: link("findings")}
 	case p.Kind == overview.Retrying && s.Job != "":
@@ -106,7 +106,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 
 // NeedsRemedy reports whether fixing p takes more than an action in the console.
 func (overviewData) NeedsRemedy(p overview.Problem) bool {
-	return p.Suspicion || p.Kind == overview.Unreadable || p.Subject.Tenant != "" || p.Subject.Mirror != "" ||
+	return p.Suspicion || p.Kind == overview.Unreadable || p.Kind == overview.WorkerMissing || p.Subject.Tenant != "" || p.Subject.Mirror != "" ||
 		p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -18,9 +19,11 @@ type projectionBuild struct {
 	Buttons []button
 }
 
-// Building reports whether the build is on its way to becoming active or complete.
+// Building reports whether the build is on its way to becoming active or complete. One that has failed is
+// not, although its checkpoint may have reached the end of the log.
 func (b projectionBuild) Building() bool {
-	return b.State == overview.Rebuilding || slices.Contains(b.Status.Allowed, "cancel")
+	failed := b.State == overview.Blocked || b.State == overview.Stopped
+	return b.State == overview.Rebuilding || slices.Contains(b.Status.Allowed, "cancel") && !failed
 }
 
 func (b projectionBuild) Percent() int { return int(100 * b.Progress) }
@@ -59,7 +62,8 @@ type projectionView struct {
 	Active       int
 	Ended        *admin.Action // the latest action, if it started a build that is no longer pending
 	Verification *admin.Action
-	Outdated     bool // the rows may have been replaced since the verification
+	Outdated     bool   // the rows may have been replaced since the verification
+	NoRebuild    string // why the active version cannot be rebuilt
 	History      []activity
 }
 
@@ -97,6 +101,13 @@ func activeVersion(versions []admin.Status) int {
 	return 0
 }
 
+// noRebuild has the reason for each kind of projection that can lack a rebuild.
+var noRebuild = map[string]string{
+	"handlers": "This projection cannot be rebuilt: it has no `Tables` of its own, so a replay would apply its events twice. " +
+		"Declare its `Tables`, and raise its `Version`.",
+	"inline handlers": "This projection cannot be rebuilt: inline handlers cannot replay the log. Raise its `Version`, and deploy it without `Inline`.",
+}
+
 func projectionPage(ctx context.Context, r *request) (page, error) {
 	versions, history, err := readProjection(ctx, r)
 	if err != nil {
@@ -104,6 +115,11 @@ func projectionPage(ctx context.Context, r *request) (page, error) {
 	}
 	v := projectionView{Active: activeVersion(versions)}
 	pending := slices.ContainsFunc(versions, func(s admin.Status) bool { return slices.Contains(s.Allowed, "cancel") })
+	for _, s := range versions {
+		if s.Role == "active" && !pending && !slices.Contains(s.Allowed, "rebuild") {
+			v.NoRebuild = noRebuild[s.Kind]
+		}
+	}
 	if len(history) > 0 && !pending && startsBuild(history[0]) && (history[0].State == "" || history[0].State == "done") && !superseded(history[0], versions) {
 		v.Ended = &history[0]
 	}
@@ -147,21 +163,29 @@ var projectionVerbs = map[string]struct {
 }
 
 var (
-	rebuildTenant = input{Name: "only-tenant", Label: "Only this tenant",
-		Hint: "Optional. Replaces the tenant's rows in place. A global view, a window or a handler projection is rebuilt as a whole."}
-	rebuildStream = input{Name: "only-stream", Label: "Only this stream",
-		Hint: "Optional, such as order-812. Unless the view is keyed by stream, this rebuilds the stream's tenant, or everything."}
+	rebuildTenant = input{Name: "only-tenant", Label: "Only this tenant", Hint: "Optional. Replaces the tenant's rows in place."}
+	rebuildStream = input{Name: "only-stream", Label: "Only this stream", Hint: "Optional, such as order-812. Replaces the stream's row in place."}
 )
+
+// widerScope must precede the request, because only the worker that executes it has the view's key functions.
+const widerScope = "The whole view may be rebuilt although you name a stream or a tenant. A rebuild keeps to one stream only if every fold is given " +
+	"`projection.ByStream` or `projection.ByStreamName` itself, and not through a function of your own or a generic helper. " +
+	"Otherwise it covers the stream's tenant, or everything if the view is global, reads a topic or has no tenants."
 
 func byName(f func(*admin.Projections, context.Context, string) error) projectionFunc {
 	return func(p *admin.Projections, ctx context.Context, name string, _ int) error { return f(p, ctx, name) }
 }
+
+// rebuildAgain names the rebuild of a build that has failed, as its advice does.
+const rebuildAgain = "Rebuild again"
 
 func projectionButtons(s admin.Status) (all []button) {
 	for _, verb := range s.Allowed {
 		b := button{Label: projectionVerbs[verb].label, URL: link("projection-"+verb, "name", s.Name, "version", s.Version)}
 		if verb == "resume" || verb == "switch" && s.State == "ready" {
 			b.Style = "primary"
+		} else if verb == "rebuild" && s.Role != "active" {
+			b.Label = rebuildAgain
 		}
 		all = append(all, b)
 	}
@@ -195,10 +219,13 @@ func projectionAction(verb string) actionFunc {
 		if len(history) > 0 {
 			a.State += history[0].At.String()
 		}
-		if verb == "rebuild" {
-			a.Inputs = []input{rebuildTenant, rebuildStream}
+		switch {
+		case verb == "rebuild" && s.Role != "active":
+			a.Button, a.Text = rebuildAgain, "A worker tries the failed events again, and then continues the build. Deploy the fix first."
+		case verb == "rebuild" && strings.HasSuffix(s.Kind, "view"): // other kinds are always rebuilt as a whole
+			a.Inputs, a.Warning = []input{rebuildTenant, rebuildStream}, widerScope
 			a.Facts = append(a.Facts, fact{"Reads", "the whole log, up to position " + number(s.Head) + ", unless you name a tenant or stream"})
-		} else if verb == "verify" {
+		case verb == "rebuild", verb == "verify":
 			a.Facts = append(a.Facts, fact{"Reads", "the whole log, up to position " + number(s.Head)})
 		}
 		if !s.Deployed && v.result == "" {
@@ -206,7 +233,7 @@ func projectionAction(verb string) actionFunc {
 		}
 		a.Run = func(ctx context.Context, reason string) (string, error) {
 			ops := admin.New(r.pool, r.schema).As(r.user.Name, reason)
-			if scope := (admin.Scope{Tenant: r.input(rebuildTenant), Stream: r.input(rebuildStream)}); verb == "rebuild" && scope != (admin.Scope{}) {
+			if scope := (admin.Scope{Tenant: r.input(rebuildTenant), Stream: r.input(rebuildStream)}); len(a.Inputs) > 0 && scope != (admin.Scope{}) {
 				return "Rebuild requested. The history shows the scope that is used.", ops.StartRebuildScope(ctx, s.Name, scope)
 			}
 			err := v.run(ops, ctx, s.Name, s.Version)

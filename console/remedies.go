@@ -48,6 +48,8 @@ var counterparts = []counterpart{
 	counterpartOf("saga list ARG --outcome ARG --since ARG(?: --tenant ARG)?", "sagas?saga=$1&outcome=$2&since=$3&tenant=$4", "the list of these instances"),
 	counterpartOf("schedule list", "schedules", "the Schedules page"),
 	counterpartOf("schedule show ARG", "schedules?from=$1", "the Schedules page"),
+	counterpartOf("schedule run ARG(?: --tenant ARG)?", "schedules?from=$1", "Run again on the Schedules page"),
+	counterpartOf("schedule remove ARG(?: --tenant ARG)?", "schedules?from=$1", "Remove on the Schedules page"),
 	counterpartOf("schedule resume ARG(?: --tenant ARG)?", "schedule?job=$1&tenant=$2", "Resume on the job's page"),
 }
 

@@ -5,11 +5,16 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
-const processesPerPage = 20
+const (
+	processesPerPage = 20
+	// recentLoss is how long a lost process stays at the top of the list.
+	recentLoss = 10 * time.Minute
+)
 
 // processView is a process with its workers divided: Troubled have had an error or a restart, and Others have not.
 // Faults is the work that has had faults in this process.
@@ -49,7 +54,8 @@ func (p processView) Failing() bool {
 	return slices.ContainsFunc(p.Troubled, func(w workerRow) bool { return w.Status() == "failing" })
 }
 
-// workersPage lists the processes, those with a failing worker first. The parameter "name" selects one worker.
+// workersPage lists the processes, first those that were just lost and those with a failing worker.
+// The parameter "name" selects one worker.
 func workersPage(ctx context.Context, r *request) (page, error) {
 	skip, err := r.intParam("skip")
 	if err != nil {
@@ -57,7 +63,7 @@ func workersPage(ctx context.Context, r *request) (page, error) {
 	}
 	processes, err := report.Read(ctx, r.pool, r.schema)
 	name := r.param("name")
-	var failing, others []processView
+	var lost, failing, others []processView
 	for _, p := range processes {
 		v := processView{Process: p}
 		for _, w := range p.Workers {
@@ -76,13 +82,18 @@ func workersPage(ctx context.Context, r *request) (page, error) {
 		if name == "" {
 			v.Faults = r.resultRows(faultsOf(p))
 		}
-		if v.Failing() {
+		switch {
+		case name != "" && len(v.Troubled)+len(v.Others) == 0:
+		case p.State == report.Lost && time.Since(p.Seen) < recentLoss:
+			lost = append(lost, v)
+		case v.Failing():
 			failing = append(failing, v)
-		} else if name == "" || len(v.Troubled)+len(v.Others) > 0 {
+		default:
 			others = append(others, v)
 		}
 	}
-	shown, next := append(failing, others...), ""
+	slices.Reverse(lost) // the latest first
+	shown, next := slices.Concat(lost, failing, others), ""
 	if shown = shown[min(skip, len(shown)):]; len(shown) > processesPerPage {
 		shown, next = shown[:processesPerPage], fmt.Sprint(skip+processesPerPage)
 	}

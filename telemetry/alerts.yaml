@@ -312,7 +312,7 @@ groups:
         expr: |
           max by (job, daybook_schema, daybook_problem_kind) (
             daybook_problems{daybook_problem_severity="warning", daybook_problem_kind=~"writes_failing|crash_loop|worker_failing|work_failing|commands_limited|long_transaction|table_locked"}
-            or daybook_problems{daybook_problem_kind=~"inbox_gap|retrying|commands_failed|late_events|tags_not_ready|duplicate_values|findings|replication_slot|paused|tenant_stuck|mirror_behind"}
+            or daybook_problems{daybook_problem_kind=~"inbox_gap|retrying|commands_failed|late_events|tags_not_ready|duplicate_values|view_differs|findings|replication_slot|paused|tenant_stuck|mirror_behind"}
             or (daybook_problems{daybook_problem_kind=~"lag|commands_retrying|breaker_open|no_handler"} unless on (job, daybook_schema) ALERTS{alertname=~"Daybook.*FallingBehind"})
             or (daybook_problems{daybook_problem_kind="rebuild"} unless on (job, daybook_schema) ALERTS{alertname="DaybookRebuildStalled"})
           ) > 0

@@ -91,6 +91,27 @@ func TestConsole(t *testing.T) {
 		t.Error("the rebuild did not restore the row")
 	}
 
+	t.Log("verify a view with a wrong row, and rebuild only its stream")
+	livetest.Exec(t, db, "UPDATE daybook_demo_views.orders_v1 SET value = 'open' WHERE key = '812'")
+	b.act("verify", "routine")
+	b.see("#verification", "1 difference")
+	b.click(".sidebar a", "Overview")
+	b.see("#headline", "orders v1 has 1 wrong row")
+	b.inspect("overview-wrong-row")
+	b.click("#headline a.button", "View projection")
+	b.click("a.button", "^rebuild")
+	b.see("#warning", "whole view")
+	b.fill("#only-stream", "order-812")
+	b.fill("#reason", strings.Repeat("æ", 300))
+	b.inspect("confirm-rebuild-stream")
+	b.click("#confirm", "")
+	b.see("#history tr", `rebuild \(stream\)[^]*done`)
+	b.inspect("projection-stream-rebuilt")
+	livetest.Until(t, db, "the row is right", hasOrder)
+	b.open("projection?name=invoices")
+	b.see("main", "cannot be rebuilt")
+	b.inspect("projection-without-rebuild")
+
 	t.Log("each action is recorded, and no problem is left")
 	b.click(".sidebar a", "Activity")
 	for _, reason := range []string{"the carrier is back", "added the tax rate", "a row was deleted"} {
@@ -100,6 +121,14 @@ func TestConsole(t *testing.T) {
 	b.click(".sidebar a", "Overview")
 	b.see("#headline", "Nothing needs attention")
 	b.inspect("overview-healthy")
+
+	t.Log("an open Workers page shows a killed process first")
+	b.open("workers")
+	check(t, workers.cmd.Process.Kill())
+	b.see("main section:first-of-type h2", "lost")
+	b.inspect("workers-lost")
+	b.open("")
+	b.see("#consumer-orders-1", "no worker")
 
 	t.Log("the policy blocks an inline script, and this test would notice")
 	if evaluate[bool](b, `document.body.append(Object.assign(document.createElement("script"), {text: "window.ran = true"})), !!window.ran`) {

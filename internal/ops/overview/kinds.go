@@ -25,6 +25,7 @@ const (
 	LateEvents       Kind = "late_events"
 	TagsNotReady     Kind = "tags_not_ready"
 	DuplicateValues  Kind = "duplicate_values"
+	ViewDiffers      Kind = "view_differs"
 	Findings         Kind = "findings"
 	Lagging          Kind = "lag"
 	Rebuild          Kind = "rebuild"
@@ -107,6 +108,7 @@ var kindRows = []kindRow{
 	{kind: LateEvents, runbook: statusRunbook, harmless: true},
 	{kind: TagsNotReady, runbook: statusRunbook},
 	{kind: DuplicateValues, runbook: statusRunbook, harmless: true},
+	{kind: ViewDiffers, runbook: statusRunbook, harmless: true},
 	{kind: Findings, runbook: statusRunbook, harmless: true},
 	{kind: Lagging, runbook: "a-consumer-is-falling-behind"},
 	{kind: Rebuild, runbook: "a-rebuild-does-not-finish"},

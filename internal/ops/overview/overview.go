@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/blocking"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -89,6 +90,7 @@ type Reading struct {
 	failing        []failingWork
 	noRelay        bool
 	projections    []admin.Status
+	differing      []viewcheck.Differing
 	windows        []lateEvents
 	waiting        []typeWait
 	pauses         []pausedType

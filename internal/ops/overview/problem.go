@@ -108,6 +108,7 @@ func (r *Reading) diagnose() {
 	}
 	r.checkWorkers()
 	r.checkRebuilds()
+	r.checkDifferences()
 	r.checkWindows()
 	r.checkMirrors()
 	r.checkTags()

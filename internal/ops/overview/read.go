@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/diagnostic"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -160,6 +161,9 @@ func (r *reader) refreshCheckpoints(ctx context.Context) error {
 
 func (r *reader) readBuilds(ctx context.Context) (err error) {
 	r.projections, err = admin.New(r.pool, r.Schema).List(ctx)
+	if len(r.projections) > 0 {
+		r.differing, err = viewcheck.ListDiffering(ctx, r.pool, r.Schema)
+	}
 	return err
 }
 

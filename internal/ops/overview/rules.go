@@ -304,9 +304,9 @@ func (r *Reading) checkWorkers() {
 				}
 			}
 		}
-		age, duration := latest.NoWorkerFor, "less than a second"
+		age, lack := latest.NoWorkerFor, "no worker" // the time of a crash is unknown until the leases expire
 		if age >= time.Second {
-			duration = Span(age)
+			lack = "had no worker for " + Span(age)
 		}
 		about := Problem{Age: age}
 		if len(names) == 1 {
@@ -318,10 +318,10 @@ func (r *Reading) checkWorkers() {
 		switch {
 		case len(names) > 1:
 			r.report(about.asLate(), severity, WorkerMissing,
-				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), duration, safetext.Shorten(strings.Join(names, ", "), 80)),
+				fmt.Sprintf("%d consumers have %s (%s).", len(names), lack, safetext.Shorten(strings.Join(names, ", "), 80)),
 				r.missingWorkerRemedy()+" If you removed one from the application, see `daybook retire --help`.")
 		case len(names) == 1:
-			r.report(about.asLate(), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), duration), r.missingWorkerRemedy()+latest.ifRemoved())
+			r.report(about.asLate(), severity, WorkerMissing, fmt.Sprintf("%s has %s.", latest.title(), lack), r.missingWorkerRemedy()+latest.ifRemoved())
 		}
 	}
 }

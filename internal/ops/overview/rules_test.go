@@ -67,7 +67,7 @@ func TestWorkersMissingForLessThanASecond(t *testing.T) {
 	t.Parallel()
 	r := Reading{Consumers: []Consumer{{Name: "a", State: NoWorker}, {Name: "b", State: NoWorker}}}
 	r.checkWorkers()
-	if got, want := fmt.Sprint(r.Problems), "2 consumers have had no worker for less than a second (a, b)."; !strings.Contains(got, want) {
+	if got, want := fmt.Sprint(r.Problems), "2 consumers have no worker (a, b)."; !strings.Contains(got, want) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

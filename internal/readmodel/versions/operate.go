@@ -275,7 +275,8 @@ func Allowed(builds []Build, b Build) (operations []string) {
 	selectable := b.Role != Active && !b.IsShadow() && b.Intent != Requested
 	allow("pause", b.State == "running" && b.canPause() && (!b.IsShadow() || b.IsInline())) // the shadow of a background projection is paused through its version
 	allow("resume", b.Blocked() != "" && !b.needsSwitch())
-	allow("rebuild", b.Role == Active && !pending && b.hasStorage() && (b.IsView() || !b.IsInline()))
+	failed := isNext && b.State != "paused" && b.Blocked() != "" // Rebuild retries its events
+	allow("rebuild", failed || b.Role == Active && !pending && b.hasStorage() && (b.IsView() || !b.IsInline()))
 	allow("verify", b.CanRecompute() && !b.HasVerification)
 	allow("switch", selectable && !isPrevious)
 	allow("rollback", selectable && isPrevious)

@@ -56,6 +56,7 @@ type watch struct {
 
 	checkpoint   int64
 	checkpointAt time.Time
+	batchTime    time.Duration // between the last two checkpoints
 
 	delay   backoff.Exponential
 	retryAt time.Time
@@ -177,16 +178,25 @@ func candidate(builds []Build, active Build, abandoned bool) (Build, bool) {
 }
 
 func (w *watch) storeRate(ctx context.Context, db pgsql.DB, b Build) error {
-	elapsed := time.Since(w.checkpointAt)
-	if elapsed < time.Second || b.Checkpoint == w.checkpoint && elapsed < 10*time.Second { // with large batches, a few seconds without progress are normal
-		return nil
+	if rate, known := w.measure(b.Checkpoint, time.Now()); known && rate != b.Rate {
+		return update(ctx, db, b.Ref, "rate = $3", rate)
 	}
-	rate := float64(max(b.Checkpoint-w.checkpoint, 0)) / elapsed.Seconds()
-	w.checkpoint, w.checkpointAt = b.Checkpoint, time.Now()
-	if rate == b.Rate {
-		return nil
+	return nil
+}
+
+// measure returns the rate since the checkpoint has last moved, so that a slow batch counts with all its time. It
+// reports 0 once the next batch is long overdue.
+func (w *watch) measure(checkpoint int64, now time.Time) (rate float64, known bool) {
+	elapsed := now.Sub(w.checkpointAt)
+	if checkpoint == w.checkpoint {
+		return 0, elapsed >= max(10*time.Second, 2*w.batchTime)
 	}
-	return update(ctx, db, b.Ref, "rate = $3", rate)
+	if elapsed < time.Second {
+		return 0, false
+	}
+	rate = float64(max(checkpoint-w.checkpoint, 0)) / elapsed.Seconds()
+	w.checkpoint, w.checkpointAt, w.batchTime = checkpoint, now, elapsed
+	return rate, true
 }
 
 // switchIfCaughtUp switches if next has reached a recent checkpoint of the active version. It does not require the

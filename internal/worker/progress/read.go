@@ -59,8 +59,9 @@ func (q Query) Statement() (sql string, args []any) {
 	}
 	var with, joins, upTo string
 	build := `'', '', 0::bigint, false, NULL::timestamptz, NULL::timestamptz`
+	lease := leaseColumns("g.expires_at")
 	if q.Builds {
-		build = buildColumns
+		build, lease = buildColumns, knownLeaseColumns
 		joins += ` LEFT JOIN {schema}.projection_versions v USING (consumer, version)`
 	}
 	blocked := `0::bigint, 0::bigint, 0::bigint, NULL::timestamptz, NULL::timestamptz`
@@ -76,7 +77,7 @@ func (q Query) Statement() (sql string, args []any) {
 	}
 	return pgsql.Expand(with+`
 SELECT statement_timestamp(), c.consumer, c.version, c.kind, c.source, c.state, c.reason, c.since, `+build+`,
-       `+segmentColumns+`, `+blocked+`, `+q.Lag.columns(upTo)+`
+       `+segmentColumns+`, `+lease+`, `+blocked+`, `+q.Lag.columns(upTo)+`
   FROM {schema}.consumers c LEFT JOIN {schema}.segments g USING (consumer, version)`+joins+`
  WHERE `+selected+` ORDER BY c.consumer, c.version, g.segment`, q.Schema), args
 }
@@ -87,14 +88,21 @@ const (
        (SELECT max(o.retired_at) FROM {schema}.projection_versions o WHERE o.consumer = c.consumer)`
 
 	segmentColumns = `g.segment IS NOT NULL, coalesce(g.segment, 0), coalesce(g.first_partition, 0), coalesce(g.last_partition, 0),
-       coalesce(g.floor, 0), CASE WHEN isfinite(g.committed_at) THEN g.committed_at END, coalesce(g.owner, ''),
-       (g.expires_at > statement_timestamp()) IS TRUE, CASE WHEN isfinite(g.expires_at) THEN g.expires_at END`
+       coalesce(g.floor, 0), CASE WHEN isfinite(g.committed_at) THEN g.committed_at END, coalesce(g.owner, '')`
 
 	blockedJoin = `, LATERAL (
     SELECT coalesce(sum(k.n) FILTER (WHERE k.state = 'retrying'), 0)::bigint, coalesce(sum(k.n) FILTER (WHERE k.state = 'parked'), 0)::bigint,
            coalesce(sum(k.n) FILTER (WHERE k.state = 'draining'), 0)::bigint, min(k.since), min(k.since) FILTER (WHERE k.state = 'parked')
       FROM blocked k WHERE k.consumer = c.consumer AND k.version = c.version AND k.partition BETWEEN g.first_partition AND g.last_partition) b`
 )
+
+func leaseColumns(expiry string) string {
+	return `(` + expiry + ` > statement_timestamp()) IS TRUE, CASE WHEN isfinite(g.expires_at) THEN ` + expiry + ` END`
+}
+
+// knownLeaseColumns end a lease with the sessions of its owner, as the reports of processes do. That reads pg_locks, so
+// only the status pays for it.
+var knownLeaseColumns = leaseColumns(`CASE WHEN ` + registry.SessionEndedSQL("g.owner") + ` THEN least(g.expires_at, statement_timestamp()) ELSE g.expires_at END`)
 
 // Collect reads and closes the rows of [Query.Statement].
 func Collect(rows pgx.Rows) (all []Consumer, err error) {

@@ -44,13 +44,19 @@ func Read(ctx context.Context, db pgsql.DB, schema string) ([]Process, error) {
 }
 
 // readSQL returns the segments with the first row only.
-const readSQL = `
+var readSQL = `
 SELECT p.id, p.host, p.pid, p.build, p.version, p.roles, p.started_at, p.seen_at, p.state, p.workers, p.skew, p.unwritten,
        CASE WHEN row_number() OVER () = 1 THEN (
          SELECT jsonb_agg(s ORDER BY s.consumer, s.version, s.segment) FROM (` + registry.LeasesSQL + `) s) END
-  FROM (SELECT *, CASE WHEN stopped THEN 'stopped' WHEN expires_at < clock_timestamp() THEN 'lost' ELSE 'alive' END AS state
-          FROM {schema}.processes WHERE expires_at > clock_timestamp() - interval '1 day') p
+  FROM (SELECT *, CASE WHEN r.stopped THEN 'stopped' WHEN ` + lostSQL + ` THEN 'lost' ELSE 'alive' END AS state
+          FROM {schema}.processes r WHERE r.expires_at > clock_timestamp() - interval '1 day' OFFSET 0) p
  ORDER BY p.state <> 'alive', p.started_at, p.id`
+
+// lostSQL is true if the report r has expired, or if its process has lost its sessions. It is also true if a running
+// worker has let its lease expire since, so that a process is never alive while its consumers have no worker.
+var lostSQL = `r.expires_at < clock_timestamp() OR ` + registry.SessionEndedSQL("r.id") + `
+  OR EXISTS (SELECT FROM (` + registry.LapsedSQL + `) l
+              WHERE l.expires_at > r.seen_at AND r.workers @> jsonb_build_array(jsonb_build_object('owner', l.owner, 'state', 'running')))`
 
 type segment struct {
 	Lease

@@ -22,7 +22,7 @@ import (
 
 // Process is the report of one process. All times are by the database's clock.
 type Process struct {
-	// ID has the form "host/pid/random".
+	// ID has the form "host/pid/random", followed by a [registry.SessionSuffix] if the process has one.
 	ID   string `json:"id"`
 	Host string `json:"host"`
 	PID  int    `json:"pid"`
@@ -55,7 +55,7 @@ type Process struct {
 const (
 	Alive   = "alive"
 	Stopped = "stopped" // it has shut down cleanly
-	Lost    = "lost"    // its reports have ceased: it was killed, is frozen, or cannot write to the database
+	Lost    = "lost"    // its sessions, renewals or reports have ceased: it was killed, is frozen, or cannot write to the database
 )
 
 // Lease names a segment that a process owns.
