@@ -78,7 +78,7 @@ func ExampleApp_Forget() {
 	}
 	// Output:
 	// before: {Email:ada@example.com Plan:pro}
-	// after: {Email:[erased] Plan:pro}
+	// after: {Email:[erased]2fqr1r8gjpcmt Plan:pro}
 }
 
 // With Config.Tenants, each tenant has its own streams and rows. OrderType is an aggregate whose command Place appends the

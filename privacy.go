@@ -16,7 +16,8 @@ import (
 // With [Config.Tenants], it erases the subject of the context's tenant, which may be suspended.
 //
 // Forget waits until the workers have completed the erasure, in whichever process they run. The workers also finish an
-// erasure that was interrupted. Calling Forget again repeats an outdated erasure; see [erasure.Erasures.Forget].
+// erasure that was interrupted, and repeat it when a release changes the personal tags. A subject without data is refused if
+// another spelling of it has some, such as a UUID in lower case.
 //
 // The status lists any values that remain and any places that could not be checked. Both are also logged as findings.
 // They cause an error that matches [ErrFinding], unless Config.Accept lists them or they are a guess.

@@ -69,13 +69,11 @@ func (t Tenants) Delete(ctx context.Context, name, actor, reason string) (erasur
 	if err != nil {
 		return status, err
 	}
+	var onShards []Finding
 	if cfg := &t.app.cfg; cfg.cluster != nil {
-		for _, place := range cfg.cluster.FinishDeletion(ctx, name, cfg.shard) {
-			status.Unchecked = append(status.Unchecked, place)
-			cfg.Logger.Warn("copies of a deleted tenant may remain", "tenant", name, "place", place)
-		}
+		onShards = cfg.cluster.FinishDeletion(ctx, name, cfg.shard)
 	}
-	return t.app.checks.FinishErasure(ctx, status, fmt.Sprintf("tenant %q is deleted", name))
+	return t.app.checks.FinishErasure(ctx, status, fmt.Sprintf("tenant %q is deleted", name), onShards...)
 }
 
 // Adopt copies a store without tenants into a new tenant: its streams, personal data, erasures and idempotency keys.

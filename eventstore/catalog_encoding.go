@@ -23,11 +23,15 @@ import (
 // Personal fields (see package privacy) are only marked in the result. The store encrypts them when it appends the
 // event.
 //
-// Encode returns an [*InvalidError] if the Go type is not registered or the value cannot be stored without loss.
+// Encode returns an [*InvalidError] if the Go type is not registered or the value cannot be stored without loss. Its
+// error matches [ErrNewerVersion] if the event has a value in a field that only another release tags as personal.
 func (c *Catalog) Encode(event any) (EventData, error) {
 	r, ok := c.byType[reflect.TypeOf(event)]
 	if !ok {
 		return EventData{}, c.unknownGoTypeError(event)
+	}
+	if err := r.Chain.CheckWithheld(event); err != nil {
+		return EventData{}, fmt.Errorf("event %q cannot be stored: %w", r.Name, err)
 	}
 	data, err := personal.Marshal(upcast.For(r.codec, upcast.AsEvent), event)
 	var tags *tagging.Set

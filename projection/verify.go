@@ -202,6 +202,7 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 	}
 	s.Fold.Subject = replaycheck.Subject{Kind: "projection", Name: s.Ref.Name}
 	s.Fold.Catalog = p.Catalog()
+	s.Erasure = d.erasure
 	return s, nil
 }
 

@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -123,7 +124,8 @@ func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Insta
 }
 
 func (m *baseMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
-	if data, err = stored.EncodeState(m.state, i.Data, i.Unknown); err != nil {
+	data, err = stored.EncodeState(m.state, i.Data, i.Unknown)
+	if err = cmp.Or(err, m.state.CheckWithheld(i.Data)); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the state of %s: %w", i.Ref, err)
 	}
 	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: m.stepNames, Cause: i.Stuck.Cause}); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 )
 
@@ -34,6 +35,9 @@ type Scenario[S, E any] struct {
 // For starts a scenario for an aggregate that has no events.
 func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 	t.Helper()
+	if err := upcast.Of(typ.Catalog()).CheckUntagged(nil); err != nil {
+		t.Fatalf("aggregatetest: %v", err)
+	}
 	s := &Scenario[S, E]{t: t, typ: typ}
 	//lint:ignore SA1019 ReplayFold is deprecated only for applications.
 	s.journal.Fold = typ.ReplayFold()

@@ -156,6 +156,9 @@ func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (com
 		c.ID = tenancy.TagID(c.Metadata.Tenant, c.ID)
 		c.Key = c.ID.String()
 	}
+	if err := route.chain.CheckWithheld(c.Payload); err != nil {
+		return Command{}, fmt.Errorf("bus: command %s cannot be stored: %w", quoteShort(c.Type), err)
+	}
 	if err := route.encodeForStorage(&c); err != nil {
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}

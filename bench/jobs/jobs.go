@@ -90,10 +90,10 @@ func forget(ctx context.Context, s *store, tenant int, measure func(func() error
 		return err
 	}
 	for _, view := range s.accountViews {
-		err = errors.Join(err, s.checkRow(ctx, view, newest.String(), row{Email: privacy.Erased, Cents: streamEvents - 1}))
+		err = errors.Join(err, s.checkRow(ctx, view, newest.String(), row{Email: privacy.ErasedFor(newest.holder()), Cents: streamEvents - 1}))
 	}
 	for _, view := range s.totalViews {
-		err = errors.Join(err, s.checkRow(ctx, view, "newest", row{Email: privacy.Erased}))
+		err = errors.Join(err, s.checkRow(ctx, view, "newest", row{Email: privacy.ErasedFor(newest.holder())}))
 	}
 	return err
 }

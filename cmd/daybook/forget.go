@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -32,6 +34,25 @@ func (s *settings) withErasures(ctx context.Context, f func(*erasure.Erasures) e
 	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error { return f(erasure.New(pool, s.schema)) })
 }
 
+func (s *settings) addAcceptFlag(cmd *cobra.Command) {
+	cmd.Flags().StringSliceVar(&s.accept, "accept", nil, "exit with 0 despite this `FINDING`, as in Config.Accept (repeatable)")
+}
+
+// checkRemains returns an error if a completed erasure has a proven remainder that --accept does not list.
+func (s *settings) checkRemains(found []finding.Finding) error {
+	finding.Accept(found, s.accept)
+	var errs []error
+	for _, f := range found {
+		if finding.Stops(f) {
+			errs = append(errs, fmt.Errorf("%s; to accept that, add --accept %s", sanitize(f.Cause, 2000), sanitize(f.ID(), 200)))
+		}
+	}
+	if len(errs) == 0 {
+		return nil
+	}
+	return &exitError{exitNotErased, errors.Join(errs...)}
+}
+
 func forgetCommand(s *settings) *cobra.Command {
 	var act actionFlags
 	var w waitFlags
@@ -40,13 +61,13 @@ func forgetCommand(s *settings) *cobra.Command {
 		Use:   "forget SUBJECT",
 		Short: "Erase the personal data of a subject",
 		Long: `Destroy the subject's key and remove copies of its values. This cannot be
-undone. Repeat the command to resume it, or to redo an outdated erasure. The
-application's workers update the projections, so they must be running.
+undone. Repeat the command to resume it. The application's workers update the
+projections, so they must be running.
 
 Places that cannot be checked are listed as "Not checked".
 
 Exit codes: 0 done, 1 failed, 2 not confirmed, 3 the key is destroyed but copies
-may remain, 4 done except for values that were stored without encryption, 5 the
+may remain, 4 done except for a remainder that --accept does not list, 5 the
 store has never had encrypted data of the subject, whose ID is now blocked.`,
 		Example: examples(`forget customer-42 --reason "ticket 1093"`),
 		Args:    namedArgs("SUBJECT"),
@@ -78,6 +99,7 @@ store has never had encrypted data of the subject, whose ID is now blocked.`,
 	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().StringVar(&tenant, "tenant", "", "tenant of the subject (required if the store has tenants)")
 	w.addWaitFlags(cmd, "the removal of copies", true)
+	s.addAcceptFlag(cmd)
 	s.addOutputFlag(cmd)
 	return cmd
 }
@@ -113,10 +135,7 @@ func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasu
 		return printResult(s, request.Subject, nil, s.printStarted)
 	}
 	status.Unchecked = append(status.Unchecked, preflight.UnerasedSnapshots(ctx, pool, s.schema, status)...)
-	if err = printResult(s, status, nil, s.printForgotten); err == nil && len(status.NotErased) > 0 {
-		return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, sanitize(strings.Join(status.NotErased, "; "), 2000))}
-	}
-	return err
+	return cmp.Or(printResult(s, status, nil, s.printForgotten), s.checkRemains(status.Findings()))
 }
 
 func (s *settings) printStarted(w io.Writer, subject string, _ time.Time) error {
@@ -183,8 +202,8 @@ either format.`,
 	importList := &cobra.Command{
 		Use:   "import FILE",
 		Short: "Reapply the erasures and deletions of an export",
-		Long: `Forget every subject of an export, delete its streams, and redo the outdated
-erasures among them. Use - as FILE to read standard input.
+		Long: `Forget every subject of an export, and delete its streams and tenants. Use - as
+FILE to read standard input.
 
 If the list has a tenant that this shard does not serve, the command applies the
 other lines, names the tenant and exits with 1.`,
@@ -230,8 +249,6 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures, tenant
 		for _, f := range status.Findings() {
 			if f.Subject != "" {
 				unchecked = append(unchecked, f.Subject)
-			} else if f.Code == "erasure-outdated" {
-				state += "; outdated: forget it again"
 			}
 		}
 		if len(unchecked) > 0 {

@@ -59,6 +59,8 @@ type settings struct {
 	reportsWaits bool
 	// pollInterval is the time between two reads of an awaited plan. The default is 1 s.
 	pollInterval time.Duration
+	// accept is the flag --accept.
+	accept []string
 	// required and suggested are the names that withDatabase looks up.
 	required, suggested []givenName
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,8 @@ without them. This cannot be undone, and totals across streams change. The
 application's workers must be running. Repeat the command to resume it.
 
 Exit codes: 0 done, 1 failed, 2 not confirmed or no such stream, 3 the stream is
-closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 1093"`,
+closed but its deletion is pending, 4 done except for a remainder that --accept
+does not list.`, `stream delete order-812 --reason "ticket 1093"`,
 		`stream delete order-812 --tenant acme --reason "ticket 1093"`)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
@@ -53,6 +55,7 @@ closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 
 	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
 	addStreamTenantFlag(cmd)
 	w.addWaitFlags(cmd, "the deletion", true)
+	s.addAcceptFlag(cmd)
 	s.addOutputFlag(cmd)
 	return cmd
 }
@@ -74,13 +77,17 @@ func (s *settings) delete(ctx context.Context, request erasure.Request, question
 			return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, s.printDeletion))}
 		}
 		status.Unchecked = append(status.Unchecked, preflight.UnerasedSnapshots(ctx, pool, s.schema, status)...)
+		found := status.Findings()
 		if err == nil && request.DeleteTenant {
 			err = s.withShards(ctx, func(c *placement.Cluster) error {
-				status.Unchecked = append(status.Unchecked, c.FinishDeletion(ctx, request.Tenant, s.shard)...)
+				for _, f := range c.FinishDeletion(ctx, request.Tenant, s.shard) {
+					found = append(found, f)
+					status.Unchecked = append(status.Unchecked, f.Cause+": "+f.Remedy)
+				}
 				return nil
 			})
 		}
-		return printResult(s, status, err, s.printDeletion)
+		return cmp.Or(printResult(s, status, err, s.printDeletion), s.checkRemains(found))
 	})
 }
 

@@ -19,7 +19,8 @@ models, and rebuild the global read models. This cannot be undone. The
 application's workers must be running. Repeat the command to resume it.
 
 Exit codes: 0 done, 1 failed, 2 not confirmed or no such tenant, 3 the tenant is
-closed but its deletion is pending.`, `tenant delete acme --reason "ticket 1093"`)
+closed but its deletion is pending, 4 done except for a remainder that --accept
+does not list.`, `tenant delete acme --reason "ticket 1093"`)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if act.reason == "" {
 			return errors.New("--reason is required: give a reference such as a ticket number")
@@ -32,6 +33,7 @@ closed but its deletion is pending.`, `tenant delete acme --reason "ticket 1093"
 	cmd.Flag("reason").Usage = "reason for the permanent audit record; omit personal data (required)"
 	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
 	w.addWaitFlags(cmd, "the deletion", true)
+	s.addAcceptFlag(cmd)
 	s.addOutputFlag(cmd)
 	return cmd
 }

@@ -98,7 +98,7 @@ func TestTransferNeverRevivesAnErasedSubject(t *testing.T) {
 	wantContains(t, target.run(file, "import", "-"), "Imported 3 events and 1 erasure")
 	wantContains(t, target.run(old, "import", "-"), "skipped 3")
 	target.wantContentOf(source)
-	target.wantEmails(keyset, "ann@example.com", privacy.Erased, "cy@example.com")
+	target.wantEmails(keyset, "ann@example.com", privacy.ErasedFor("bob"), "cy@example.com")
 	wantContains(t, target.run("", "erasure", "list"), "ticket 7")
 
 	// This target has started once, so it has a keyring of its own.
@@ -106,9 +106,9 @@ func TestTransferNeverRevivesAnErasedSubject(t *testing.T) {
 	target.join(keyset)
 	target.forget("ann")
 	wantContains(t, target.run(old, "import", "-"), "restart the application")
-	target.wantEmails(keyset, privacy.Erased, "bob@example.com", "cy@example.com")
+	target.wantEmails(keyset, privacy.ErasedFor("ann"), "bob@example.com", "cy@example.com")
 	target.run(file, "import", "-")
-	target.wantEmails(keyset, privacy.Erased, privacy.Erased, "cy@example.com")
+	target.wantEmails(keyset, privacy.ErasedFor("ann"), privacy.ErasedFor("bob"), "cy@example.com")
 
 	const cleartext = `{"stream":"guest-x","type":"guest.joined","data":{"Guest":"ann","Email":"x@example.com"}}`
 	wantContains(t, target.fail(cleartext, "import", "-"), `line 1: `, `unencrypted personal values of subject "ann"`)

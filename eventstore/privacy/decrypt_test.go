@@ -46,7 +46,7 @@ func TestPersonalFieldsFollowJSONTags(t *testing.T) {
 	}
 	f.wantDecoded(c, f.add(catalogOf[beforeTheSwitch](), beforeTheSwitch(want)), want)
 	f.forget("ann")
-	want.Email, want.Home.Street = privacy.Erased, privacy.Erased
+	want.Email, want.Home.Street = privacy.ErasedFor("ann"), privacy.ErasedFor("ann")
 	f.wantDecoded(c, e, want)
 }
 

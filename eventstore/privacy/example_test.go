@@ -61,5 +61,5 @@ func Example() {
 		fmt.Printf("%+v\n", customer.State)
 		return nil
 	})
-	// Output: {Customer:42 Email:[erased] Plan:pro}
+	// Output: {Customer:42 Email:[erased]1r3z6xh87ui6l Plan:pro}
 }

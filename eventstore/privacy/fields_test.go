@@ -70,7 +70,6 @@ func TestEachSubjectIsErasedSeparately(t *testing.T) {
 	for _, codec := range []eventstore.Codec{eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags} {
 		t.Run(codec.ContentType(), func(t *testing.T) {
 			t.Parallel()
-			const erased = privacy.Erased
 			f, c, want := newFixture(t), catalogOf[Booked](eventstore.EncodedAs(codec)), booking()
 			e := f.add(c, want)
 			if bytes.Contains(e.Data, []byte(personalPrefix)) {
@@ -80,13 +79,15 @@ func TestEachSubjectIsErasedSeparately(t *testing.T) {
 
 			f.forget("2")
 			f.forget(want.Agent.String())
-			want.Guests[2], want.Rooms[10], want.AgentName = &Guest{2, erased, true}, Guest{2, erased, true}, erased
+			guest := Guest{2, privacy.ErasedFor("2"), true}
+			want.Guests[2], want.Rooms[10], want.AgentName = &guest, guest, privacy.ErasedFor(want.Agent.String())
 			f.wantDecoded(c, e, want)
 
 			f.forget("ann")
+			erased := privacy.ErasedFor("ann")
 			want = Booked{
 				Address: Address{Street: erased}, Billing: &Address{Street: erased}, Age: new(0), Customer: "ann", Gone: true, Agent: want.Agent,
-				AgentName: erased, Note: Note{erased, &Note{Text: erased}}, Guests: want.Guests, Rooms: want.Rooms, Cents: 500,
+				AgentName: want.AgentName, Note: Note{erased, &Note{Text: erased}}, Guests: want.Guests, Rooms: want.Rooms, Cents: 500,
 			}
 			f.wantDecoded(c, e, want)
 			f.wantDecoded(c, f.add(c, want), want)
@@ -106,7 +107,7 @@ func TestEncryptedFieldsEvolve(t *testing.T) {
 		eventstore.Upcast(2, func(r Renamed) (Current, error) { return Current{r.Mail}, nil }))
 	f.wantDecoded(events, f.add(untagged, Untagged(ann)), ann)
 	stored := []eventstore.RecordedEvent{f.add(events, ann), f.add(catalogOf[Registered](eventstore.EncodedAs(eventstore.JSON)), ann)}
-	for _, email := range []string{ann.Email, privacy.Erased} {
+	for _, email := range []string{ann.Email, privacy.ErasedFor("ann")} {
 		for _, e := range stored {
 			f.wantDecoded(untagged, e, Untagged{"ann", email, "pro"})
 			f.wantDecoded(upcast, e, Current{email})

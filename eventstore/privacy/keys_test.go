@@ -52,7 +52,7 @@ func TestCachedKeyExpiresWithItsLease(t *testing.T) {
 	wantIs(t, f.tryAppend(write(events, ann)), privacy.ErrForgotten)
 	f.wantDecoded(events, other, bob)
 	must(keyring.Destroy(t.Context(), f.pool, "", "bob"))
-	livetest.Eventually(t, "the key is dropped", func() bool { return must(events.Decode(other)).(Registered).Email == privacy.Erased })
+	livetest.Eventually(t, "the key is dropped", func() bool { return must(events.Decode(other)).(Registered).Email == privacy.ErasedFor("bob") })
 }
 
 // keyLoads counts the statements that load keys.
@@ -117,7 +117,7 @@ func TestRotationRetiresTheOldWrappingKey(t *testing.T) {
 	livetest.Check(t, f.keys.Rotate(t.Context()))
 	f.restart()
 	f.wantDecoded(events, e, ann)
-	f.wantDecoded(events, forgotten, Registered{"bob", privacy.Erased, "free"})
+	f.wantDecoded(events, forgotten, Registered{"bob", privacy.ErasedFor("bob"), "free"})
 
 	_, err := privacy.Open(t.Context(), f.pool, old)
 	wantIs(t, err, privacy.ErrUnavailable)
@@ -183,7 +183,7 @@ func TestLocalKeyset(t *testing.T) {
 }
 
 func TestCachedKeyReadsEventsWrittenAfterErasure(t *testing.T) {
-	f, erased := newFixture(t), Registered{"ann", privacy.Erased, "pro"}
+	f, erased := newFixture(t), Registered{"ann", privacy.ErasedFor("ann"), "pro"}
 	before := f.add(events, ann)
 	key := livetest.QueryValue[[]byte](t, f.pool, `SELECT wrapped FROM daybook.subject_keys`)
 	f.forget("ann")

@@ -23,7 +23,7 @@
 //	subject                 identifies the person, for this struct and for nested structs without their own subject
 //	personal                is encrypted as a whole, and can have any type that the codec stores
 //	personal,subject=Field  belongs to the person identified by another field of the same struct
-//	personal,unique         gets a different erased value per subject, so it can be a key; also takes subject=Field
+//	personal,unique         gives a value that is no string its own erased value per subject; also takes subject=Field
 //	erased                  an optional bool that decoding sets once the subject is forgotten; also takes subject=Field
 //	public                  is not personal, although it looks like a copy of a personal field
 //
@@ -35,18 +35,19 @@
 //
 // # Erased values
 //
-// After an erasure, personal strings decode as [Erased] and other values as zero. Structs and pointers hold erased
-// values, and slices and maps are nil. A unique string is [Erased] followed by up to 13 letters and digits. A unique
-// number, time, UUID or byte string is also derived from the subject.
+// After an erasure, personal strings decode as [ErasedFor] their subject, and other values as zero. Structs and pointers
+// hold erased values, and slices and maps are nil. A unique number, time, UUID or byte string is derived from the subject,
+// so that it can be a key.
 package privacy
 
 import "github.com/daybook-go/daybook/internal/privacy/personal"
 
-// Erased is the value of a personal string whose subject was forgotten. A user could enter the same text, so add a
-// field tagged privacy:"erased" if you need to be certain.
-const Erased = personal.Erased
+// ErasedFor returns the value of the personal strings of a forgotten subject: "[erased]" and up to 13 letters and digits,
+// which derive from the subject. Two forgotten people therefore never share a key.
+func ErasedFor(subject string) string { return personal.ErasedFor(subject) }
 
-// IsErased reports whether text is [Erased], or the erased value of a unique field or column.
+// IsErased reports whether text is the erased value of any subject. A user could enter such a text, so add a field tagged
+// privacy:"erased" if you need to be certain.
 func IsErased(text string) bool { return personal.IsErased(text) }
 
 var (

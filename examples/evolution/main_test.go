@@ -30,7 +30,7 @@ func TestTotalSurvivesRenameAndErasure(t *testing.T) {
 		"version 1\ntotal 4700, paid by ada@example.com, bob@example.com\n",
 		`eventstore.RenameField(1, "Amount", "Sum")`,
 		"rebuild the view\ntotal 4700, paid by ada@example.com, bob@example.com\n",
-		"customer c1\ntotal 4700, paid by [erased], bob@example.com\n",
+		"customer c1\ntotal 4700, paid by [erased]36ebza4nevf8b, bob@example.com\n",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the output lacks %q:\n%s", want, &out)

@@ -351,7 +351,7 @@ func TestMovesInAndGoesBackUnderTrafficAndKills(t *testing.T) {
 	})
 	awaitErasures()
 	tr.wantTally("SELECT * FROM customers")
-	tr.wantTally("SELECT key AS id, email, name, credit FROM readmodels.customer WHERE (email, name) <> ('[erased]', '[erased]')")
+	tr.wantTally("SELECT key AS id, email, name, credit FROM readmodels.customer WHERE email NOT LIKE '[erased]%' OR name NOT LIKE '[erased]%'")
 	for _, own := range ids {
 		for _, id := range own {
 			loaded, err := reader.customers.Load(t.Context(), id)
@@ -371,7 +371,7 @@ func TestMovesInAndGoesBackUnderTrafficAndKills(t *testing.T) {
 	})
 	awaitErasures()
 	tr.wantTally("SELECT * FROM customers")
-	if loaded, err := reader.customers.Load(t.Context(), "c5"); err != nil || loaded.State.Name != privacy.Erased {
+	if loaded, err := reader.customers.Load(t.Context(), "c5"); err != nil || !privacy.IsErased(loaded.State.Name) {
 		t.Errorf("after going back, the stream of a forgotten customer gives %+v, %v", loaded.State, err)
 	}
 	if tr.run("phase both") == nil {

@@ -281,7 +281,7 @@ func redeployErasedVersion(s *site) (repair func()) {
 	s.shop.Customers = 2
 	s.deploy().stop()
 	s.awaitActive("customers", 2)
-	s.run("forget customer7 --reason request --yes")
+	s.run("forget customer7 --reason request --yes --accept erasure-unchecked")
 	s.awaitSQL("SELECT NOT EXISTS (SELECT FROM readmodels.customers_v1)")
 
 	s.begin(foldIsSlow)

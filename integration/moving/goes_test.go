@@ -121,7 +121,7 @@ func TestGoes(t *testing.T) {
 		if err != nil || status.Events != 1 || len(status.NotErased) > 0 {
 			t.Errorf("forget: %+v, %v", status, err)
 		}
-		if account, err := to.accounts.Load(ctx, ada.ID.String()); err != nil || account.State.Name != privacy.Erased {
+		if account, err := to.accounts.Load(ctx, ada.ID.String()); err != nil || account.State.Name != privacy.ErasedFor("c-1") {
 			t.Errorf("after the erasure: %+v, %v", account.State, err)
 		}
 	})

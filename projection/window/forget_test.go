@@ -77,7 +77,7 @@ func TestForgetCleansEveryVersionWithoutDDLRights(t *testing.T) {
 	})
 	expect(t, "before Forget", keys("readmodels"), "ann@ bob@ late:ann@")
 
-	const erased = "[erased] bob@ late:[erased]"
+	erased := privacy.ErasedFor("ann") + " bob@ late:" + privacy.ErasedFor("ann")
 	deploy(2, func(ctx context.Context, app *daybook.App) error {
 		if err := app.WaitIdle(ctx); err != nil {
 			return err

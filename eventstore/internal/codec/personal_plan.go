@@ -177,7 +177,7 @@ func (pp *personalPlan) encodeString(s string) []byte {
 // erasedValue returns the value that field f decodes to after subject is forgotten.
 func (pp *personalPlan) erasedValue(p *plan, f personalField, subject string) reflect.Value {
 	v := reflect.New(p.typ)
-	_ = pp.codec.Unmarshal(f.erasedUnquoted, v.Interface()) // encodeErased has rejected types for which this fails
+	_ = pp.codec.Unmarshal(personal.EncodedFor(subject, f.erasedUnquoted), v.Interface()) // encodeErased has rejected types for which this fails
 	if f.Unique {
 		personal.Distinguish(v.Elem(), personal.Number(subject))
 	}

@@ -116,7 +116,8 @@ func New(pool *pgxpool.Pool, schema string) *Erasures {
 }
 
 // Start destroys the subject's key and records the request. This cannot be undone: the subject never gets another key,
-// even if it had none. [Erasures.Forget] or [Erasures.Run] does the remaining work.
+// even if it had none. [Erasures.Forget] or [Erasures.Run] does the remaining work. Start refuses a subject without data if
+// another spelling of it has some, such as a UUID in lower case.
 //
 // With Request.Stream, it closes that stream for good. The error matches [eventstore.ErrStreamNotFound] if the stream has
 // never had an event. It refuses a stream that an unfinished saga instance uses.
@@ -143,6 +144,11 @@ func (e *Erasures) record(ctx context.Context, tx pgx.Tx, r Request, reapplied b
 	if r.Stream != "" {
 		return e.recordDeletion(ctx, tx, r, reapplied)
 	}
+	if !reapplied {
+		if err := e.checkSpelling(ctx, tx, r); err != nil {
+			return false, err
+		}
+	}
 	number, err := keyring.Destroy(ctx, tx, e.schema, r.key())
 	if err != nil {
 		return false, err
@@ -154,7 +160,7 @@ VALUES ($1, $2, $3, $4, CASE WHEN $5 THEN clock_timestamp() ELSE $6 END) ON CONF
 	if err != nil || tag.RowsAffected() > 0 {
 		return err == nil, err
 	}
-	return false, e.reopen(ctx, tx, r.key())
+	return false, e.reopen(ctx, tx, completedErasure, r.key())
 }
 
 // stallTimeout is how long Forget waits for an open transaction, a missing worker or a failing callback.
@@ -164,6 +170,7 @@ const stallTimeout = 30 * time.Second
 // the application's workers need to rebuild the affected views. Do not call it from a handler or inside a transaction.
 //
 // Even after success, check Status.NotErased and Status.Unchecked. They list copies that the erasure cannot remove.
+// App.Forget returns an error for those.
 //
 // The error matches [ErrPending] if ctx ends, if an operator must act, or if the erasure is stalled for 30 seconds.
 // Status.Pending then lists the remaining work.
@@ -177,6 +184,9 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 		now, readErr := e.status(ctx, r.key())
 		if readErr == nil {
 			status = now
+		}
+		if status.outdated { // the tags have changed since Start
+			err = cmp.Or(err, e.Start(ctx, r))
 		}
 		if status.outlook == working {
 			progressAt = time.Now()

@@ -41,8 +41,8 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 // store. If a line is invalid or the list is empty, it returns an error and changes nothing. It ignores unknown
 // fields, and names them in a warning to [slog.Default].
 //
-// Call it after a restore, before the application starts. It also repeats all outdated erasures. A deletion
-// of a stream that the store lacks blocks the stream's ID. Unfinished saga instances do not prevent a deletion.
+// Call it after a restore, before the application starts. A deletion of a stream that the store lacks blocks the stream's
+// ID. Unfinished saga instances do not prevent a deletion.
 //
 // If a tenant is moving, has left, or is unknown to this shard, Import applies the lines of the other tenants, and
 // returns their count with an error that names the tenant.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -44,9 +45,9 @@ const (
 	lockClass = "1701994867"
 )
 
-// Run continues unfinished erasures until ctx ends. Failures are logged to logger, by default [slog.Default], and
-// retried. Any number of processes may call Run. An App calls it if it has workers. Run opens one connection of its own,
-// with the settings of the pool, and another while it rebuilds a search index.
+// Run continues unfinished erasures and repeats outdated ones, until ctx ends. Failures are logged to logger, by default
+// [slog.Default], and retried. Any number of processes may call Run. An App calls it if it has workers. Run opens one
+// connection of its own, with the settings of the pool, and another while it rebuilds a search index.
 func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := e.check(); err != nil {
 		return e.wrapError(err)
@@ -70,13 +71,21 @@ func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	}
 	worker := New(pool, e.schema)
 	var revisited time.Time
+	var settled string // the digest of the personal tags with which no erasure was pending or outdated
 	advance := func(ctx context.Context) error {
 		var pending, revisit bool
+		var digest string
 		err := polled.QueryRow(ctx, e.sql(`
-SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL), $1 AND EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NOT NULL)`),
-			time.Since(revisited) > revisitEvery).Scan(&pending, &revisit)
+SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL), $1 AND completed, CASE WHEN completed THEN `+shapecheck.PersonalDigestSQL+` ELSE '' END
+  FROM (SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NOT NULL)) e(completed)`),
+			time.Since(revisited) > revisitEvery).Scan(&pending, &revisit, &digest)
+		if err == nil && (revisit || digest != settled) {
+			if err = worker.repeatOutdated(ctx); err == nil && !pending {
+				settled = digest
+			}
+		}
 		if pending {
-			err = worker.sources.Try(ctx, pool, func() error { return worker.advance(ctx, "") })
+			err = cmp.Or(worker.sources.Try(ctx, pool, func() error { return worker.advance(ctx, "") }), err)
 		}
 		if revisit {
 			failed := worker.revisit(ctx, completedErasures, "")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -103,12 +104,30 @@ func (e *Erasures) search(ctx context.Context, tx pgx.Tx, s search, tenant strin
 	if err := e.eachPayload(ctx, tx, s.add, payloadsSQL(tenantSQL), args...); err != nil {
 		return err
 	}
+	if err := e.searchDelayed(ctx, tx, s, tenant); err != nil {
+		return err
+	}
 	streams := s.subjectsByStream()
 	if len(streams) == 0 {
 		return nil
 	}
 	add := func(p payload) { s.addUnnamed(p, streams[p.stream]) }
 	return e.eachPayload(ctx, tx, add, streamsSQL, s.tags.names(), slices.Collect(maps.Keys(streams)))
+}
+
+// searchDelayed adds the commands of saga.After. Their type is inside the state, so payloadsSQL does not select them.
+func (e *Erasures) searchDelayed(ctx context.Context, tx pgx.Tx, s search, tenant string) error {
+	sql, args := "SELECT '"+shape.Command+"', '', '', 0, tenant, data FROM {schema}.sagas WHERE kind = 'after'", []any{}
+	if tenant != "" {
+		sql, args = sql+" AND "+tenantsql.SagaRowsSQL("$1::text"), append(args, tenant)
+	}
+	return e.eachPayload(ctx, tx, func(p payload) {
+		var delayed shapecheck.WaitingCommand
+		if eventstore.Msgpack.Unmarshal(p.data, &delayed) == nil { // restoring the instance reports a malformed state
+			p.name, p.data = delayed.Type, delayed.Data
+			s.add(p)
+		}
+	}, sql, args...)
 }
 
 // gatheringSQL is true while a scan should wait for other erasures that could share it.

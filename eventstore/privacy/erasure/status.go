@@ -1,6 +1,7 @@
 package erasure
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -40,6 +41,7 @@ type Status struct {
 	Pending []string `json:"pending,omitempty"`
 
 	phase     string
+	outdated  bool
 	backends  []int
 	outlook   outlook
 	unchecked []finding.Finding
@@ -48,8 +50,8 @@ type Status struct {
 // Complete reports whether nothing is pending.
 func (s Status) Complete() bool { return !s.CompletedAt.IsZero() }
 
-// Findings returns NotErased and Unchecked as the findings "erasure-incomplete", "erasure-unchecked" and "erasure-outdated",
-// or as "deletion-incomplete" and "deletion-unchecked".
+// Findings returns NotErased and Unchecked as the findings "erasure-incomplete" and "erasure-unchecked", or as
+// "deletion-incomplete" and "deletion-unchecked".
 func (s Status) Findings() []finding.Finding {
 	found := slices.Clone(s.unchecked)
 	if len(s.NotErased) > 0 && s.Stream != "" {
@@ -123,18 +125,18 @@ func (e *Erasures) read(ctx context.Context, where, subject string) (page []Stat
 
 func (e *Erasures) readOnce(ctx context.Context, where, subject string) ([]Status, error) {
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(openSQL+`
-SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, first_completed_at, `+outdatedSQL+`, phase,
+SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, first_completed_at, `+versions.IsOutdatedSQL+`, phase,
        `+tenantsql.HasTenantsSQL+`,
        CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
   FROM {schema}.erasures e WHERE `+where), subject)
 	page, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Status, err error) {
 		var completed, first pgtype.Timestamptz
-		var isOutdated, hasTenants bool
-		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &first, &isOutdated, &s.phase, &hasTenants, &s.backends)
+		var hasTenants bool
+		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &first, &s.outdated, &s.phase, &hasTenants, &s.backends)
 		s.RequestedAt, s.CompletedAt, s.FirstCompletedAt = s.RequestedAt.UTC(), completed.Time.UTC(), first.Time.UTC()
 		s.splitSubject(hasTenants)
-		if isOutdated {
-			s.unchecked = []finding.Finding{outdatedFinding("the erasure")}
+		if s.outdated {
+			s.FirstCompletedAt, s.CompletedAt = cmp.Or(s.FirstCompletedAt, s.CompletedAt), time.Time{}
 		}
 		if s.Unencrypted > 0 && s.NotErased == nil { // an earlier release has only counted them
 			s.NotErased = []string{fmt.Sprintf("events were stored without encryption (rows: %d)", s.Unencrypted)}
@@ -154,6 +156,9 @@ SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_era
 func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 	switch {
 	case s.Complete():
+		return nil
+	case s.outdated:
+		s.Pending = []string{"a worker will repeat it, because it ran with other personal tags or an earlier release"}
 		return nil
 	case s.phase == phaseConsumers, s.phase == phaseTenant:
 		return e.describeConsumers(ctx, s)

@@ -6,10 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/base/control"
-	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 )
@@ -65,26 +64,27 @@ func (t tags) names() (names []string) {
 	return names
 }
 
-// outdatedSQL is true for a completed erasure that might find more values if it ran again.
-const outdatedSQL = "(completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL + " AND checked_tags IS DISTINCT FROM " + shapecheck.PersonalDigestSQL + ")"
-
-// reopen makes an outdated erasure pending again.
-func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error {
-	tag, err := tx.Exec(ctx, e.sql(`
+// reopen makes the selected erasures pending again, if they are outdated.
+func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, which selection, subject string) error {
+	rows, _ := tx.Query(ctx, e.sql(`
 UPDATE {schema}.erasures e SET phase = 'keys', leases_end = NULL, completed_at = NULL, first_completed_at = coalesce(first_completed_at, completed_at),
        projections = '{}', readers = '{}', not_erased = '{}', tags_at_scan = NULL, checked_tags = NULL,
        outside = nullif(ARRAY(`+versions.CarriedSQL+`), '{}')
- WHERE subject = $1 AND `+outdatedSQL), subject)
-	if err != nil || tag.RowsAffected() == 0 {
+ WHERE `+string(which)+` AND `+versions.IsOutdatedSQL+` RETURNING subject`), subject)
+	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil || len(subjects) == 0 {
 		return err
 	}
-	return versions.Unmark(ctx, tx, e.schema, subject)
+	return versions.Unmark(ctx, tx, e.schema, subjects)
 }
 
-// outdatedFinding returns the finding for outdated erasures. which names them at the start of the message.
-func outdatedFinding(which string) finding.Finding {
-	return finding.Finding{
-		Code: "erasure-outdated", Cause: which + " ran before the personal tags changed, or with an earlier release, so copies may remain",
-		Remedy: "forget the subject again, or all of them with `daybook erasure export | daybook erasure import -`",
-	}
+// repeatOutdated reopens the outdated erasures of all tenants that are at rest.
+func (e *Erasures) repeatOutdated(ctx context.Context) error {
+	return pgx.BeginTxFunc(ctx, e.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
+		var found bool // even an update of no row would redact the errors of the workers
+		if err := tx.QueryRow(ctx, e.sql("SELECT "+versions.AnyOutdatedSQL)).Scan(&found); !found {
+			return err
+		}
+		return e.reopen(ctx, tx, completedErasures+" AND "+selection(atRestSQL), "")
+	})
 }

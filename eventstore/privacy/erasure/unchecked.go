@@ -139,11 +139,11 @@ func (e *Erasures) Findings(ctx context.Context) ([]finding.Finding, error) {
 }
 
 func (e *Erasures) findings(ctx context.Context) (found []finding.Finding, err error) {
-	var completed, stale, withCleartext, tenants int
+	var completed, withCleartext, tenants int
 	if err := pgsql.Maintenance(e.pool).QueryRow(ctx, e.sql(`
-SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}' AND NOT `+control.IsDeletionSQL+`),
+SELECT count(*), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}' AND NOT `+control.IsDeletionSQL+`),
        count(*) FILTER (WHERE starts_with(subject, $1))
-  FROM {schema}.erasures e WHERE completed_at IS NOT NULL`), Request{DeleteTenant: true}.key()).Scan(&completed, &stale, &withCleartext, &tenants); err != nil || completed == 0 {
+  FROM {schema}.erasures e WHERE completed_at IS NOT NULL`), Request{DeleteTenant: true}.key()).Scan(&completed, &withCleartext, &tenants); err != nil || completed == 0 {
 		return nil, err
 	}
 	if tenants > 0 {
@@ -154,9 +154,6 @@ SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE
 	}
 	if found, err = e.appendRemains(ctx, found, uncleanedSnapshots, staleViews, idleCallbacks, keptTables, outsideCopies); err != nil {
 		return nil, err
-	}
-	if stale > 0 {
-		found = append(found, outdatedFinding(fmt.Sprintf("%d of %d erasures", stale, completed)))
 	}
 	if withCleartext > 0 {
 		found = append(found, incompleteFinding(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
@@ -194,7 +191,7 @@ func (c *uncheckedConsumer) finding() finding.Finding {
 //
 // Subscribers miss an erasure if it swaps the table, or if the publication omits updates or deletes. Rebuilding a
 // projection.View does not swap its table, but changes the rows in place.
-const outsideSQL = `
+var outsideSQL = `
 WITH RECURSIVE selected(view, relation) AS (
     SELECT oid, oid FROM pg_class WHERE relkind = 'm' AND relispopulated
   UNION
@@ -204,7 +201,12 @@ models AS NOT MATERIALIZED (
   SELECT c.oid, n.nspname, c.relname, v.consumer, v.tables IS NOT NULL AND v.on_erasure <> 'callback' AS swapped,
          v.on_erasure <> '` + versions.EraseNothing + `' AS personal
     FROM ` + versions.ModelTablesSQL + `),
-views AS (SELECT s.view, bool_or(m.personal) AS personal FROM selected s JOIN models m ON m.oid = s.relation GROUP BY 1),
+cleaned AS (
+    SELECT oid, personal FROM models
+  UNION ALL -- the tables that an OnForget has written; an older schema lacks the column
+    SELECT ` + versions.TableNamedSQL("t") + `, true
+      FROM {schema}.projection_versions v, jsonb_array_elements_text(nullif(to_jsonb(v) -> 'forgets_in', 'null')) t),
+views AS (SELECT s.view, bool_or(m.personal) AS personal FROM selected s JOIN cleaned m ON m.oid = s.relation GROUP BY 1),
 outside(id, name, consumer, missed, personal) AS MATERIALIZED (
     SELECT concat('view ', (SELECT relfilenode FROM pg_class WHERE oid = view)) COLLATE "default", view::regclass::text COLLATE "default", NULL, true, personal FROM views
   UNION ALL

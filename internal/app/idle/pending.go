@@ -202,7 +202,7 @@ func (load *Workload) blockedWork(ctx context.Context, w progress.Work) (progres
 // finishErasures waits for unfinished erasures, and describes them as pending work. It returns "" if there were none.
 func (load *Workload) finishErasures(ctx context.Context) (work string, _ error) {
 	var pending bool // checked first, so that an App without erasures needs no connection for them
-	const sql = "SELECT EXISTS (" + versions.PendingErasuresSQL + ")"
+	const sql = "SELECT EXISTS (" + versions.PendingErasuresSQL + ") OR " + versions.AnyOutdatedSQL
 	if err := load.Background.QueryRow(ctx, pgsql.Expand(sql, load.Schema)).Scan(&pending); !pending {
 		return "", err
 	}

@@ -41,7 +41,7 @@ var scenarios = map[string]struct {
 	"tags":          {testTags, []string{"new tags", "declared tags", "duplicate keys"}},
 	"brokers":       {testBrokers, []string{"broker settings"}},
 	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "security of tenants", "tables of tenants", "backup roles"}},
-	"erasures":      {testErasures, []string{"erasures"}},
+	"erasures":      {testErasures, []string{"erasures", "remainders of erasures"}},
 	"reads":         {testPresentReads, []string{"reads of handlers"}},
 	"mirrors":       {testMirrors, []string{"mirrors"}},
 	"losses":        {testLosses, []string{"lost commits"}},
@@ -291,6 +291,12 @@ func testErasures(f *fixture) {
 		ID    string `privacy:"subject"`
 		Phone string `privacy:"personal"`
 	}
-	f.install(orders, withAggregate("customer", eventstore.NewCatalog(eventstore.TypeOf[customer]("joined"))))
-	f.raises(c, "erasures", "erasure-outdated")
+	livetest.Exec(f, f.Pool, "UPDATE daybook.erasures SET unencrypted = 1")
+	f.raises(c, "erasures", "erasure-incomplete")
+
+	publishing := f.release(withAggregate("customer", eventstore.NewCatalog(eventstore.TypeOf[customer]("joined"))))
+	publishing.release.Program.Publishes, publishing.release.Program.NeedsKeys = true, true
+	f.passes(publishing, "remainders of erasures")
+	livetest.Exec(f, f.Pool, "INSERT INTO daybook.consumers (consumer, version, kind, created_at) VALUES ('outbox-relay', 1, 'relay', '2020-01-01')")
+	f.raises(publishing, "remainders of erasures", "erasure-unchecked:outbox-relay")
 }

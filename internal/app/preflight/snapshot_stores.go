@@ -27,14 +27,15 @@ const cleanedScope = "erased snapshots"
 // still arrive, from a process that dies before it can delete that snapshot again. It is also the wait after a failure.
 const settleTime = 2 * ability.SaveTimeout
 
-// FinishErasure applies a completed erasure to the application's snapshot stores, and adds those that fail to the status.
-// It then logs what remains, and returns an error for each proven remainder that is not accepted.
-func (c *Checker) FinishErasure(ctx context.Context, status erasure.Status, result string) (erasure.Status, error) {
+// FinishErasure applies a completed erasure to the application's snapshot stores, and adds those that fail to the status,
+// with the places on other shards. It then logs what remains, and returns an error for each proven remainder that is not
+// accepted.
+func (c *Checker) FinishErasure(ctx context.Context, status erasure.Status, result string, onShards ...Finding) (erasure.Status, error) {
 	stores := c.release.outsideStores()
 	for _, store := range stores {
 		store.erase(ctx, status)
 	}
-	unerased := c.release.reportUnerased(stores)
+	unerased := append(c.release.reportUnerased(stores), onShards...)
 	for _, f := range unerased {
 		status.Unchecked = append(status.Unchecked, f.Cause+": "+f.Remedy)
 	}

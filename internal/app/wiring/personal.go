@@ -13,12 +13,12 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// CheckPersonal reports invalid privacy tags, and saga states and commands that would store a personal field of an event
-// unencrypted. It also records whether the App needs keys. Aggregate states and views need no tags: an erasure
+// CheckPersonal reports invalid privacy tags, and events, saga states and commands that would store a personal field of
+// another type unencrypted. It also records whether the App needs keys. Aggregate states and views need no tags: an erasure
 // recomputes them.
 func (w *Program) CheckPersonal(b *bus.Bus) error {
 	var errs []error
-	var events []reflect.Type
+	var events, others []reflect.Type // those with personal fields
 	checked := map[reflect.Type]bool{}
 	checkTags := func(kind, name string, t reflect.Type) {
 		if err := personal.CheckTags(t); err != nil && !checked[t] {
@@ -38,7 +38,9 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 	check := func(kind, name string, chain *upcast.Chain, sources []reflect.Type) {
 		checkTags(kind, name, chain.GoType())
 		if _, taggable := chain.Codec().(personal.Locator); taggable {
-			w.NeedsKeys = w.NeedsKeys || personal.Has(chain.GoType())
+			if personal.Has(chain.GoType()) {
+				others = append(others, chain.GoType())
+			}
 			for _, err := range personal.CheckNames(chain.GoType(), sources) {
 				errs = append(errs, fmt.Errorf("%s %q: %w", kind, name, err))
 			}
@@ -90,6 +92,10 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 			}
 		}
 	}
-	w.NeedsKeys = w.NeedsKeys || len(events) > 0
+	all := slices.Concat(events, others)
+	for _, r := range w.Aggregates {
+		errs = append(errs, upcast.Of(r.Events).CheckUntagged(all))
+	}
+	w.NeedsKeys = w.NeedsKeys || len(all) > 0
 	return errors.Join(errs...)
 }

@@ -141,7 +141,7 @@ SELECT string_agg(concat_ws(':', name, subject, value), ' ' ORDER BY position, n
 	wantOwner(t, s, mail, "ann@example.org", "")
 	wantOwner(t, s, mail, "bo@example.org", "1")
 
-	livetest.Check(t, pair("1", Paired{"a", "b", privacy.Erased, "bo@example.org", ""}))
+	livetest.Check(t, pair("1", Paired{"a", "b", privacy.ErasedFor("a"), "bo@example.org", ""}))
 	wantRows("mail:b: room::r mail:b:")
 	livetest.Check(t, pair("2", Paired{"c", "d", "ann@example.org", "", ""}))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
@@ -130,12 +131,10 @@ func TestNewSagaVersionOutdatesErasuresOnlyWithANewTag(t *testing.T) {
 		livetest.Check(t, next.Migrate(t.Context()))
 		found, err := next.Findings(t.Context())
 		livetest.Check(t, err)
-		has := func(code string) bool {
-			return slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == code })
+		if slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == "renamed-command" }) {
+			t.Errorf("%s: got %v, want no rename", release.name, found)
 		}
-		if has("erasure-outdated") != release.outdated || has("renamed-command") {
-			t.Errorf("%s: got %v, want erasure-outdated to be %t, and no rename", release.name, found, release.outdated)
-		}
+		wantOutdated(t, next, release.outdated)
 	}
 }
 
@@ -144,7 +143,7 @@ func TestCallRejectedAfterAnErasureIsReported(t *testing.T) {
 	t.Parallel()
 	var charges callLog[signup]
 	charge := func(_ context.Context, s signup, call saga.Invocation) (int, error) {
-		if charges.add(s, call); s.Phone == "[erased]" {
+		if charges.add(s, call); s.Phone == privacy.ErasedFor("customer-42") {
 			return 0, bus.Permanent(errors.New("the key was used with other parameters"))
 		}
 		return 0, bus.RetryAfter(100*time.Millisecond, errors.New("the provider is down"))
@@ -158,7 +157,7 @@ func TestCallRejectedAfterAnErasureIsReported(t *testing.T) {
 	_, err := app.Forget(t.Context(), "customer-42", "support", "erasure request")
 	livetest.Check(t, err)
 	awaitRow(t, app, "daybook.sagas WHERE stuck = 'dead_letter'")
-	if states, calls := charges.all(); states[0] != lookedUp || states[len(states)-1].Phone != "[erased]" || len(slices.Compact(calls)) != 1 {
+	if states, calls := charges.all(); states[0] != lookedUp || states[len(states)-1].Phone != privacy.ErasedFor("customer-42") || len(slices.Compact(calls)) != 1 {
 		t.Errorf("got %v with the keys %v, want the value and then its erasure under one key", states, calls)
 	}
 }

@@ -176,7 +176,7 @@ func TestBufferedCallResultIsEncryptedAndErased(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	erased := lookedUp
-	erased.Phone = "[erased]"
+	erased.Phone = privacy.ErasedFor("customer-42")
 	for name, want := range map[string]signup{"buffered": lookedUp, "buffered by an earlier release": lookedUp, "forgotten": erased} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -257,7 +257,7 @@ func TestCallOnRedriveKeepsTheKeyAndSeesAnErasure(t *testing.T) {
 	t.Parallel()
 	var mails callLog[string]
 	app := startSignup(t, saga.CallOn("welcome", CustomerType.Catalog(), func(_ context.Context, e saga.Event[Registered], call saga.Invocation) error {
-		if mails.add(e.Stream.ID+" "+e.Payload.Email, call); e.Payload.Email != "[erased]" {
+		if mails.add(e.Stream.ID+" "+e.Payload.Email, call); e.Payload.Email != privacy.ErasedFor("customer-42") {
 			return bus.Permanent(errors.New("the mailbox is full"))
 		}
 		return nil
@@ -277,7 +277,7 @@ func TestCallOnRedriveKeepsTheKeyAndSeesAnErasure(t *testing.T) {
 	}
 	awaitRow(t, app, "daybook.saga_commands WHERE state = 'done'")
 	got, calls := mails.all()
-	if got[0] != "42 ada@example.com" || got[len(got)-1] != "42 [erased]" || len(slices.Compact(calls)) != 1 {
+	if got[0] != "42 ada@example.com" || got[len(got)-1] != "42 "+privacy.ErasedFor("customer-42") || len(slices.Compact(calls)) != 1 {
 		t.Errorf("got mails %q with keys %v, want the address and then its erasure under one key", got, calls)
 	}
 }

@@ -370,7 +370,7 @@ func TestDevelopmentRebuildsTenantsAndPersonalData(t *testing.T) {
 	w.want("SELECT version FROM daybook.projection_erasures", "1")
 	apptest.Start(t, w.app)
 	livetest.Until(t, w.pool, "the erasure completes", "SELECT completed_at IS NOT NULL FROM daybook.erasures")
-	w.want("SELECT tenant || ':' || words FROM readmodels.people", "acme:[erased] globex:ada@example.com")
+	w.want("SELECT tenant || ':' || words FROM readmodels.people", "acme:"+privacy.ErasedFor("1")+" globex:ada@example.com")
 
 	w.cfg.Tenants = false
 	w.cfg.ConfineReads = false

@@ -97,7 +97,7 @@ func TestFailedCommandIsSubjectToForget(t *testing.T) {
 		t.Errorf("the address remains in the payload, or in the error %q", c.Error)
 	}
 	retry()
-	if failure(); lastEmail.Load() != "[erased]" {
+	if failure(); lastEmail.Load() != privacy.ErasedFor("customer-42") {
 		t.Errorf("the handler got %q, want an erased value", lastEmail.Load())
 	}
 }

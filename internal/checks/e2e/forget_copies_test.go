@@ -274,7 +274,7 @@ func TestForgetFindsFieldsThatWereTaggedLater(t *testing.T) {
 					t.Errorf("%+v, %v, want %q", status, err, field)
 				}
 			}
-			if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.phones WHERE key = 'of-ann'"); got != privacy.Erased {
+			if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.phones WHERE key = 'of-ann'"); got != privacy.ErasedFor("ann") {
 				t.Errorf("the view has %q", got)
 			}
 			if got := fmt.Sprint(fx.erasureFindingIDs(app)); got != "[erasure-incomplete]" {

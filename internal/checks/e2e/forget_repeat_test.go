@@ -1,7 +1,6 @@
 package e2e_test
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -24,32 +23,55 @@ func (fx privacyFixture) wantErasureFindings(app *daybook.App, want string) {
 	}
 }
 
-func TestForgetRepeatsTheErasureOfAnEarlierRelease(t *testing.T) {
+func (fx privacyFixture) awaitRepetition() {
+	fx.Helper()
+	livetest.Until(fx, fx.pool, "the workers repeat the erasure", "SELECT completed_at > first_completed_at IS TRUE FROM daybook.erasures")
+}
+
+// wantOutdated checks whether the only erasure is outdated, or has been repeated.
+func wantOutdated(t *testing.T, app *daybook.App, want bool) {
+	t.Helper()
+	var got []bool
+	for status, err := range app.Erasures().All(t.Context()) {
+		livetest.Check(t, err)
+		got = append(got, !status.FirstCompletedAt.IsZero())
+	}
+	if len(got) != 1 || got[0] != want {
+		t.Errorf("the erasures are outdated: %v, want %t", got, want)
+	}
+}
+
+func TestWorkersRepeatTheErasureOfAnEarlierRelease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	fx := newPrivacyFixture(t)
-	app := fx.start(fx.newApp(cardView("async", 1, false), visitLog("joined", true, "SELECT email FROM readmodels.async WHERE key = $1"),
-		visitLog("unrelated", true, "NULL")))
+	deploy := func() cardApp {
+		return fx.start(fx.newApp(cardView("async", 1, false), visitLog("joined", true, "SELECT email FROM readmodels.async WHERE key = $1"),
+			visitLog("unrelated", true, "NULL")))
+	}
+	app := deploy()
 	fx.enrol(app, "ann")
 	fx.visit(app, "ann")
 	first := fx.forget(app, "ann")
 	if again := fx.forget(app, "ann"); !again.CompletedAt.Equal(first.CompletedAt) {
 		t.Errorf("an up-to-date erasure was repeated: %+v", again)
 	}
+	app.Close()
 	livetest.Exec(t, fx.pool, "UPDATE daybook.erasures SET projections = '{}', readers = '{}', outside = NULL, tags_at_scan = NULL, checked_tags = NULL")
 	livetest.Exec(t, fx.pool, "UPDATE joined_v1.joined SET email = $1", emailOf("ann"))
-	fx.wantErasureFindings(app.App, "erasure-outdated erasure-unchecked:unrelated")
+	livetest.Exec(t, fx.pool, "UPDATE readmodels.async_v1 SET email = '[erased]'")
+	fx.awaitPending("a worker will repeat it")
 
-	var list bytes.Buffer
-	livetest.Check(t, app.Erasures().Export(t.Context(), &list))
-	_, err := app.Erasures().Import(t.Context(), &list)
-	livetest.Check(t, err)
-	livetest.Check(t, app.WaitIdle(fx.longContext()))
+	app = deploy()
+	fx.awaitRepetition()
+	if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.async"); got != privacy.ErasedFor("ann") {
+		t.Errorf("the view has %q, want the erased value with its suffix", got)
+	}
 	fx.wantEmailIn(fx.dumpTables(), "ann", "")
 	fx.wantErasureFindings(app.App, "erasure-unchecked:unrelated")
 }
 
-func TestForgetRepeatsAnErasureAfterANewTag(t *testing.T) {
+func TestWorkersRepeatAnErasureAfterANewTag(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type before struct {
@@ -72,7 +94,8 @@ func TestForgetRepeatsAnErasureAfterANewTag(t *testing.T) {
 	app.Close()
 
 	app, _ = deployMembers(fx, func(e after) Card { return Card{Email: e.Email} })
-	fx.wantErasureFindings(app.App, "erasure-outdated")
+	fx.awaitRepetition()
+	fx.wantEmailIn(fx.dumpTables(), "ann", "events.data")
 	again, err := app.Forget(fx.longContext(), "ann", "another", "again")
 	if !errors.Is(err, daybook.ErrFinding) || !strings.HasPrefix(fmt.Sprint(again.NotErased), "[field Email of") {
 		t.Errorf("got %+v, %v, want ErrFinding with the field Email not erased", again, err)
@@ -80,14 +103,16 @@ func TestForgetRepeatsAnErasureAfterANewTag(t *testing.T) {
 	if again.Request != first.Request || !again.FirstCompletedAt.Equal(first.CompletedAt) {
 		t.Errorf("the audit record is %+v, and was %+v", again, first)
 	}
-	fx.wantEmailIn(fx.dumpTables(), "ann", "events.data")
 	fx.wantErasureFindings(app.App, "erasure-incomplete")
 }
 
 func TestRenamedTypeOutdatesErasuresOnlyWithANewTag(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	type untagged struct{ Member, Name, Email string }
+	type untagged struct {
+		Member, Email string
+		Name          string `privacy:"public"`
+	}
 	type tagged struct {
 		Member string `privacy:"subject"`
 		Name   string `privacy:"personal"`
@@ -102,12 +127,12 @@ func TestRenamedTypeOutdatesErasuresOnlyWithANewTag(t *testing.T) {
 	joined, renamed := eventstore.TypeOf[tagged]("member.joined"), eventstore.RenamedFrom("member.joined")
 	for name, c := range map[string]struct {
 		before, after types
-		want          string
+		outdated      bool
 	}{
-		"rename":             {types{joined}, types{eventstore.TypeOf[tagged]("member.added", renamed)}, ""},
-		"rename and new tag": {types{joined}, types{eventstore.TypeOf[moreTagged]("member.added", renamed)}, "erasure-outdated"},
+		"rename":             {types{joined}, types{eventstore.TypeOf[tagged]("member.added", renamed)}, false},
+		"rename and new tag": {types{joined}, types{eventstore.TypeOf[moreTagged]("member.added", renamed)}, true},
 		"merge with an untagged type": {
-			types{joined, eventstore.TypeOf[untagged]("member.added")}, types{eventstore.TypeOf[tagged]("member.added", renamed)}, "erasure-outdated",
+			types{joined, eventstore.TypeOf[untagged]("member.added")}, types{eventstore.TypeOf[tagged]("member.added", renamed)}, true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -126,7 +151,7 @@ func TestRenamedTypeOutdatesErasuresOnlyWithANewTag(t *testing.T) {
 			for range 2 { // a restart must not change the result
 				app.Close()
 				app, _ = deploy(c.after)
-				fx.wantErasureFindings(app.App, c.want)
+				wantOutdated(t, app.App, c.outdated)
 			}
 		})
 	}

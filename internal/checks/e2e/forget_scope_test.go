@@ -129,7 +129,7 @@ SELECT (SELECT count(*) FROM readmodels.async) + (SELECT count(*) FROM readmodel
 			dump := fx.dumpTables()
 			fx.wantEmailIn(dump, "ann", "")
 			fx.wantEmailIn(dump, "bob", "async_v1.email called.email rebuilt.email stream_snapshots.data")
-			if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.async WHERE key = 'of-ann'"); got != privacy.Erased {
+			if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.async WHERE key = 'of-ann'"); got != privacy.ErasedFor("ann") {
 				t.Errorf("the view has %q", got)
 			}
 		})

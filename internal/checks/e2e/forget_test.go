@@ -85,7 +85,7 @@ func TestForgetEmptiesRetiredViewsWithRuntimeGrants(t *testing.T) {
 	}
 	livetest.Check(t, fx.start(fx.newApp(views(1)...)).WaitIdle(fx.longContext()))
 	got := livetest.QueryColumn[string](t, fx.pool, "SELECT email || visits FROM (TABLE readmodels.async_v1 UNION ALL TABLE readmodels.inline_v1) v ORDER BY key")
-	if want := fmt.Sprintf("[%[1]s2 %[1]s2 %[2]s2 %[2]s2]", privacy.Erased, emailOf("bob")); fmt.Sprint(got) != want {
+	if want := fmt.Sprintf("[%[1]s2 %[1]s2 %[2]s2 %[2]s2]", privacy.ErasedFor("ann"), emailOf("bob")); fmt.Sprint(got) != want {
 		t.Errorf("after a rollback: %v, want %s", got, want)
 	}
 }
@@ -166,7 +166,7 @@ func TestErasuresAreReappliedAfterARestore(t *testing.T) {
 		t.Fatalf("imported %d: %v", added, err)
 	}
 	app = fx.start(fx.newApp(view))
-	fx.wantCard(app, "ann", Card{privacy.Erased, 1})
+	fx.wantCard(app, "ann", Card{privacy.ErasedFor("ann"), 1})
 	fx.awaitErasures()
 	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", "")
 	fx.wantCard(app, "bob", Card{emailOf("bob"), 1})

@@ -2,7 +2,6 @@ package e2e_test
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
@@ -50,7 +49,7 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 	t.Parallel()
 	fx := newPrivacyFixture(t)
 	contacts := identityProjection("contacts", "name text, email varchar(30) UNIQUE, erased boolean", func(ctx context.Context, tx pgx.Tx, e identified) error {
-		_, err := tx.Exec(ctx, "INSERT INTO contacts VALUES ($1, $2, $3, $4)", e.Person, e.Name, e.Email, e.Email == privacy.Erased)
+		_, err := tx.Exec(ctx, "INSERT INTO contacts VALUES ($1, $2, $3, $4)", e.Person, e.Name, e.Email, privacy.IsErased(e.Email))
 		return err
 	})
 	papers := identityProjection("papers", "number int UNIQUE, passport uuid UNIQUE, born date UNIQUE, email text UNIQUE DEFERRABLE INITIALLY DEFERRED, name text",
@@ -67,7 +66,7 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 		return nil
 	})
 	called.OnForget = func(ctx context.Context, tx pgx.Tx, subject string) error {
-		_, err := tx.Exec(ctx, "UPDATE called SET email = $2, login = '[erased]' WHERE person = $1", subject, privacy.Erased)
+		_, err := tx.Exec(ctx, "UPDATE called SET email = $2, login = '[erased]' WHERE person = $1", subject, privacy.ErasedFor(subject))
 		return err
 	}
 	inline := identityProjection("inline", "email text UNIQUE", func(ctx context.Context, tx pgx.Tx, e identified) error {
@@ -87,7 +86,17 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 		projection.Queue(ctx, "INSERT INTO upserted VALUES ($1, $2) ON CONFLICT (email) DO UPDATE SET person = $1", e.Person, e.Email)
 		return nil
 	})
-	app := fx.start(fx.newApp(contacts, papers, hashes, called, inline, upserted,
+	// These columns were made for "[erased]" without a suffix.
+	narrow := identityProjection("narrow", "phone varchar(15) UNIQUE, code varchar(8), email text CHECK (email LIKE '%@%' OR email = '[erased]')",
+		func(ctx context.Context, tx pgx.Tx, e identified) error {
+			phone, code := e.Name, e.Login
+			if !privacy.IsErased(phone) {
+				phone, code = e.Person, e.Person
+			}
+			_, err := tx.Exec(ctx, "INSERT INTO narrow VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING", e.Person, phone, code, e.Email)
+			return err
+		})
+	app := fx.start(fx.newApp(contacts, papers, hashes, called, inline, upserted, narrow,
 		keyedBy("by_login", func(e identified) string { return e.Login }), keyedBy("by_name", func(e identified) string { return e.Name })))
 	people := []string{"ann", "bob", "cat", "dan"}
 	add := func(e identified) {
@@ -117,24 +126,23 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 			fx.wantEmailIn(dump, p, "")
 		}
 		for _, from := range []string{
-			"contacts WHERE erased AND name = '[erased]' AND email LIKE '[erased]%'",
-			"papers WHERE number <= 0 AND born < '1000-01-01' AND name = '[erased]'",
+			"contacts WHERE erased AND name LIKE '[erased]_%' AND email LIKE '[erased]%'",
+			"papers WHERE number <= 0 AND born < '1000-01-01' AND name LIKE '[erased]_%'",
 			"hashes WHERE person <> 'dan'", "called WHERE email LIKE '[erased]%' AND login LIKE '[erased]%'",
-			"by_login WHERE key LIKE '[erased]_%' AND visits = 1",
+			"by_login WHERE key LIKE '[erased]_%' AND visits = 1", "by_name WHERE key LIKE '[erased]_%' AND visits = 1",
+			"upserted WHERE email LIKE '[erased]_%'", "narrow WHERE phone LIKE '[erased]_%' AND code = '[erased]' AND email = '[erased]'",
 		} {
 			if n := livetest.QueryValue[int](t, fx.pool, "SELECT count(*) FROM readmodels."+from); n != 3 {
 				t.Errorf("rebuilt %t: %d rows in %s, want 3", rebuilt, n, from)
 			}
 		}
 	}
-	want := "[erased-key-shared:by_name erased-key-shared:upserted]"
-	if got := fmt.Sprint(fx.erasureFindingIDs(app.App)); got != want {
-		t.Errorf("findings %s, want %s", got, want)
-	}
+	fx.wantErasureFindings(app.App, "")
 	for _, p := range people[:3] {
-		add(identified{Person: p, Email: privacy.Erased})
+		add(identified{Person: p, Email: privacy.ErasedFor(p)})
+		add(identified{Person: p, Email: privacy.ErasedFor(p)})
 	}
-	if n := livetest.QueryValue[int](t, fx.pool, "SELECT count(*) FROM readmodels.inline WHERE email LIKE '[erased]%'"); n != 3 {
-		t.Errorf("the inline projection has %d erased rows, want 3", n)
+	if n := livetest.QueryValue[int](t, fx.pool, "SELECT count(*) FROM readmodels.inline WHERE email LIKE '[erased]%'"); n != 6 {
+		t.Errorf("the inline projection has %d erased rows, want 6", n)
 	}
 }

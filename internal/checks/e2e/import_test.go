@@ -108,7 +108,7 @@ func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
 		livetest.Check(t, err)
 		emails = append(emails, row.Email)
 	}
-	if want := []string{annJoins.Email, privacy.Erased}; !slices.Equal(emails, want) {
+	if want := []string{annJoins.Email, privacy.ErasedFor("bob")}; !slices.Equal(emails, want) {
 		t.Errorf("the inline view has %q, want %q", emails, want)
 	}
 }

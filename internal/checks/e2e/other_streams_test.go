@@ -167,7 +167,7 @@ func TestErasureReachesWhatHandlersLoadAtAPosition(t *testing.T) {
 	livetest.Check(t, app.WaitIdle(ctx))
 	fx.forget(app, "ann")
 	got := livetest.QueryColumn[string](t, fx.pool, "SELECT email FROM readmodels.visits ORDER BY key")
-	if want := []string{privacy.Erased, emailOf("bob")}; !slices.Equal(got, want) {
+	if want := []string{privacy.ErasedFor("ann"), emailOf("bob")}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -147,7 +147,7 @@ func TestSagaContinuesAfterItsSubjectIsForgotten(t *testing.T) {
 	_, err = keyring.Destroy(t.Context(), app.Pool, "", "ann")
 	livetest.Check(t, err)
 	close(destroyed)
-	c.wantGreeted(t, privacy.Erased, "second")
+	c.wantGreeted(t, privacy.ErasedFor("ann"), "second")
 	app.Settle(t)
 
 	if reply, err := app.Send(t.Context(), "ann", annJoins, bus.WithKey("join")); err != nil || !reply.Repeated {

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -215,7 +216,7 @@ func TestPersonalResultIsEncryptedAndErased(t *testing.T) {
 	}
 	_, err = app.Forget(ctx, "ada", "test", "test")
 	livetest.Check(t, err)
-	check("[erased]")
+	check(privacy.ErasedFor("ada"))
 }
 
 func TestResultThatDoesNotFitIsAMistake(t *testing.T) {

@@ -277,7 +277,7 @@ func TestReadSagaSeparatesTenantsAndShards(t *testing.T) {
 	status, err := app.Forget(f.acme, "customer-1", "ann", "a request")
 	wantErrorForRemains(t, status, err)
 	p, err := daybook.ReadSaga[trackedOrder](f.acme, app, "tracked", "42")
-	if err != nil || p.State.Email != privacy.Erased {
+	if err != nil || p.State.Email != privacy.ErasedFor("customer-1") {
 		t.Errorf("got %+v and the error %v, want an erased address", p, err)
 	}
 }

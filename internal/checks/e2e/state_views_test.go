@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -80,7 +81,7 @@ func TestStateViewEqualsLoad(t *testing.T) {
 			_, err = app.Forget(ctx, "ada", "test", "requested")
 			livetest.Check(t, err)
 			wantRows("1")
-			if row, err := crateStates.Get(ctx, app.Pool, "1"); err != nil || row.Email != "[erased]" || len(row.Scans) != 1 {
+			if row, err := crateStates.Get(ctx, app.Pool, "1"); err != nil || row.Email != privacy.ErasedFor("ada") || len(row.Scans) != 1 {
 				t.Errorf("the row is %+v (error %v), want one scan and no address", row, err)
 			}
 			if strings.Contains(log.String(), "merges") {

@@ -292,7 +292,7 @@ func TestTxEncryptsPersonalFields(t *testing.T) {
 	s.wantRows(t, map[string]int{"shop.subject_keys": 1, "shop.events": 1, "shop.events WHERE position('ada@' IN data) > 0": 0})
 	_, err := s.Forget(t.Context(), "c1", "test", "request")
 	livetest.Check(t, err)
-	wantEmail(s.begin().Context(t.Context()), "[erased]")
+	wantEmail(s.begin().Context(t.Context()), privacy.ErasedFor("c1"))
 }
 
 func TestTxOfTwoReleasesFeedsARebuiltInlineView(t *testing.T) {

@@ -43,7 +43,7 @@ func TestWatcherGetsTheErasedRow(t *testing.T) {
 			if row != want || err != nil {
 				return fmt.Errorf("got %+v, %w; want %+v", row, err, want)
 			}
-			if want.Email = "[erased]"; row == want {
+			if want.Email = privacy.ErasedFor("customer-42"); row == want {
 				break
 			}
 			if _, err := app.Forget(ctx, "customer-42", "support", "erasure request"); err != nil {

@@ -33,6 +33,12 @@ func TestNoQueryReturnsAnErasedValue(t *testing.T) {
 	check(t, 100, func(rt *rapid.T) {
 		w := erasureOpen(erasureT{t, rt}, erasureDrawProgram(rt))
 		for round := range rapid.IntRange(1, min(3, testscale.N(30))).Draw(rt, "rounds") {
+			for range rapid.IntRange(0, 2).Draw(rt, "releases") {
+				if w.canRetag() {
+					w.drawWrites(rt)
+					w.retag()
+				}
+			}
 			w.drawWrites(rt)
 			if round == 0 || rapid.Bool().Draw(rt, "analyze") {
 				w.analyze()
@@ -88,14 +94,18 @@ func (w *erasureWorld) drawWrites(t *rapid.T) {
 	w.settle()
 }
 
-// drawChange may start a rebuild, which then runs beside the erasures, or deploy the next version of the views.
+// drawChange may start a rebuild, which then runs beside the erasures. Or it deploys the next version of the views, a new tag,
+// or a rollback past that tag. A new release must not lack the tag.
 func (w *erasureWorld) drawChange(t *rapid.T) {
-	if rapid.Bool().Draw(t, "rebuild") {
+	if w.canRetag() && rapid.IntRange(0, 3).Draw(t, "retag") > 0 {
+		w.retag()
+	} else if rapid.Bool().Draw(t, "rebuild") {
 		livetest.Check(w, admin.New(w.owner, "").Rebuild(w.Context(), "view0"))
 		w.analyze()
 	} else if rapid.Bool().Draw(t, "next version") {
 		w.stop()
 		w.program.Version++
+		w.program.TagsCalls = w.everTagged
 		w.deploy()
 		w.settle()
 	}

@@ -74,6 +74,9 @@ func (p *erasurePerson) excused(place string) bool {
 func (w *erasureWorld) verify() {
 	w.Helper()
 	stored := w.dump()
+	if w.program.Calls {
+		w.verifyCalls(stored)
+	}
 	for _, p := range w.people {
 		read := w.reads(p)
 		found := slices.Concat(stored.holding(p.secret()), read.holding(p.secret()))

@@ -91,6 +91,7 @@ type erasureProgram struct {
 	Saga, Outbox, DeadLetters bool
 	EventTable                bool
 	Results                   bool // a command that adds a member returns its event
+	Calls, TagsCalls          bool // see erasureAddCalls
 	Views                     []erasureView
 	Handlers                  []erasureHandlers
 	Version                   int // of the views
@@ -115,6 +116,8 @@ func erasureDrawProgram(t *rapid.T) erasureProgram {
 	p.Results = flag("results")
 	// A worker's rebuild of handlers would wait for the owner.
 	p.EventTable = p.EventTable && p.Role != erasureAsWorker
+	p.Calls = !p.EventTable && flag("calls") // a new tag needs a new version of an event table
+	p.TagsCalls = p.Calls && flag("tagged calls")
 	for i := range p.Handlers {
 		h := &p.Handlers[i]
 		h.Tables = h.Tables && p.Role != erasureAsWorker
@@ -204,6 +207,7 @@ type erasureApp struct {
 	*daybook.App
 	members *aggregate.Repository[erasureMember, erasureJoined]
 	views   []projection.View[string, erasureMember]
+	call    func(context.Context, erasureCall) error
 }
 
 func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
@@ -255,6 +259,11 @@ func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
 	}
 	if p.Saga {
 		app.addSaga()
+	}
+	if p.TagsCalls {
+		app.call = erasureAddCalls[erasureTaggedCall](app.App)
+	} else if p.Calls {
+		app.call = erasureAddCalls[erasureCall](app.App)
 	}
 	if p.extend != nil {
 		p.extend(app)

@@ -46,6 +46,7 @@ type erasurePerson struct {
 	id, tenant string
 	erased     erasureKind // empty while the values must stay
 	reported   string      // what that erasure has listed
+	called     erasureStorage
 }
 
 func (p *erasurePerson) secret() string { return "zqsecret" + p.id + "z" }
@@ -60,6 +61,8 @@ type erasureWorld struct {
 	stop               func()
 	people             []*erasurePerson
 	tenants            map[bool]string // by erasureWrite.OtherTenant
+	everTagged         bool            // a release has tagged the calls
+	untaggedVersion    int             // of the latest release that has not
 }
 
 func erasureOpen(t testing.TB, p erasureProgram) *erasureWorld {
@@ -97,6 +100,11 @@ func (w *erasureWorld) plainOwner() *pgxpool.Pool {
 
 // deploy migrates as the owner, and runs the program with its role.
 func (w *erasureWorld) deploy() {
+	if w.program.TagsCalls {
+		w.everTagged = true
+	} else {
+		w.untaggedVersion = w.program.Version
+	}
 	w.pool = w.owner
 	w.app = w.program.build(w.pool)
 	w.Cleanup(w.app.Close)
@@ -167,6 +175,9 @@ func (w *erasureWorld) write(how erasureWrite) {
 		if !errors.Is(err, errErasureAsked) {
 			livetest.Check(w, err)
 		}
+	}
+	if w.program.Calls {
+		w.call(p)
 	}
 	if how.Listed {
 		w.list(p, erasureList{IDs: 6000})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -56,8 +57,11 @@ func (t *tenant) noteAs(name, value string) {
 	if _, found := t.facts[name]; found {
 		t.Fatalf("two facts have the name %q", name)
 	}
-	t.facts[name] = strings.ReplaceAll(value, t.mark(""), "")
+	t.facts[name] = erasedText.ReplaceAllString(strings.ReplaceAll(value, t.mark(""), ""), "[erased]")
 }
+
+// erasedText matches an erased string with its suffix, which a row lacks if an OnForget has written it.
+var erasedText = regexp.MustCompile(`\[erased\][0-9a-z]*`)
 
 // knownErrors are noted by name, because their texts contain stored names and positions. The first match counts.
 var knownErrors = []struct {

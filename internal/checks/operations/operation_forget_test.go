@@ -44,7 +44,7 @@ var forget = operation{
 		if now := t.columnsWith(s.pool, t.email("bob")); s.version == 1 && !slices.Equal(now, bobsCopies) {
 			t.Errorf("bob's address was in %v, and is in %v", bobsCopies, now)
 		}
-		if cached, err := other.shops[t.shard].accounts.Load(ctx, "ann"); cached.State.Email != privacy.Erased {
+		if cached, err := other.shops[t.shard].accounts.Load(ctx, "ann"); cached.State.Email != privacy.ErasedFor("ann") {
 			t.Errorf("another process loads %+v, %v", cached.State, err)
 		}
 		for _, redacted := range livetest.QueryColumn[[]byte](t, s.pool, "SELECT data FROM daybook.outbox WHERE type = $1", commands.ReplyType) {

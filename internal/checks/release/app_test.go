@@ -14,8 +14,8 @@ import (
 
 const wantShopOutput = `still forgotten: true
 forgotten: true
-1 {[erased] 100 1 true} true true
-2 {[erased] 200 1 true} true true
+1 {[erased]149wyshk57cj2 100 1 true} true true
+2 {[erased]1z0fjj8zz9yoq 200 1 true} true true
 3 {cat@example.com 400 1 true} true true
 4 {dan@example.com 800 1 true} true true
 5 {eve@example.com 1600 1 true} true true
@@ -64,8 +64,9 @@ func TestUpgradeInAnErasure(t *testing.T) {
 		output(t, s.command(workingTree, "migrate"))
 		workers := s.launch("workers", s.command(workingTree, "work"))
 		s.until("the erasure is complete", "SELECT completed_at IS NOT NULL FROM daybook.erasures")
-		s.require("the view has lost the address", "SELECT email = '[erased]' FROM readmodels.copies WHERE key = '1'")
-		if got, want := output(t, s.command(workingTree, "forget")), "true [erased] {[erased],bob@example.com}\n"; got != want {
+		s.require("the view has lost the address", "SELECT email LIKE '[erased]_%' FROM readmodels.copies WHERE key = '1'")
+		ann := privacy.ErasedFor("ann")
+		if got, want := output(t, s.command(workingTree, "forget")), "true "+ann+" {"+ann+",bob@example.com}\n"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		workers.stop()

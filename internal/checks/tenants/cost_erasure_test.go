@@ -212,7 +212,7 @@ SELECT concat(stream_id, fingerprint, xmin) FROM daybook.stream_snapshots WHERE 
 	}()
 	livetest.Until(t, pool, "the erasure waits", `SELECT count(*) = 1 FROM daybook.erasures WHERE phase = 'transactions'`)
 	for _, app := range []*foldCounter{stored, cached} {
-		app.want(t, acme, "1", "[erased]", 1)
+		app.want(t, acme, "1", privacy.ErasedFor("1"), 1)
 		app.want(t, globex, "1", email, 0)
 	}
 	livetest.Check(t, open.Rollback(t.Context()))
@@ -232,8 +232,8 @@ SELECT concat(stream_id, fingerprint, xmin) FROM daybook.stream_snapshots WHERE 
 		app.want(t, acme, "3", email, 0)
 		app.want(t, globex, "3", email, 0)
 	}
-	stored.want(t, acme, "2", "[erased]", 1)
-	cached.want(t, acme, "2", "[erased]", 1)
+	stored.want(t, acme, "2", privacy.ErasedFor("2"), 1)
+	cached.want(t, acme, "2", privacy.ErasedFor("2"), 1)
 	cached.want(t, globex, "2", email, 1) // the removal of a tenant empties the cache
 	if after := rowsOf("globex"); after != before {
 		t.Errorf("the snapshots of globex changed from %s to %s", before, after)

@@ -104,7 +104,7 @@ func TestErasuresActOnOneTenant(t *testing.T) {
 	}
 	livetest.Check(t, app.Tenants().Resume(t.Context(), "globex", "test", "test"))
 
-	for ctx, want := range map[context.Context]deletionMember{acme: {Email: "ann@example.com"}, globex: {Email: "[erased]", Gone: true}} {
+	for ctx, want := range map[context.Context]deletionMember{acme: {Email: "ann@example.com"}, globex: {Email: privacy.ErasedFor("u1"), Gone: true}} {
 		if got, err := members.Load(ctx, "1"); err != nil || got.State != want {
 			t.Errorf("loaded %+v, %v, want %+v", got.State, err, want)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -74,7 +75,8 @@ func TestAScopedErasureLeavesBlockedEventsForTheirRedrive(t *testing.T) {
 
 	_, err := w.app.Forget(ctx, "zoe", "test", "test")
 	livetest.Check(t, err)
-	w.wantRows("the erasure", "parts", "[(acme,bob,bob@example.com,6) (acme,first,[erased],6) (acme,second,[erased],8)]")
+	zoe := privacy.ErasedFor("zoe")
+	w.wantRows("the erasure", "parts", "[(acme,bob,bob@example.com,6) (acme,first,"+zoe+",6) (acme,second,"+zoe+",8)]")
 	if livetest.QueryValue[bool](t, w.pool, "SELECT bool_or(l::text LIKE '%zoe@%') FROM daybook.letters l") {
 		t.Error("the dead letter quotes the erased value")
 	}
@@ -83,7 +85,7 @@ func TestAScopedErasureLeavesBlockedEventsForTheirRedrive(t *testing.T) {
 	_, err = letters.Redrive(t.Context(), deadletter.One(letter.ID), deadletter.Options{Actor: "test", Reason: "test"})
 	livetest.Check(t, err)
 	livetest.Until(t, w.pool, "the key has drained", "SELECT count(*) = 0 FROM daybook.parked")
-	w.wantRows("the redrive", "parts", "[(acme,bob,bob@example.com,6) (acme,first,[erased],32) (acme,second,[erased],18)]")
+	w.wantRows("the redrive", "parts", "[(acme,bob,bob@example.com,6) (acme,first,"+zoe+",32) (acme,second,"+zoe+",18)]")
 	w.wantShadows("")
 }
 
@@ -110,7 +112,7 @@ func TestAnErasureFinishesAShadowThatAloneIsMarked(t *testing.T) {
 	w.stop()
 	w.start(view)
 	livetest.Until(t, w.pool, "the erasure is complete", "SELECT completed_at IS NOT NULL FROM daybook.erasures")
-	w.wantRows("the erasure", "parts", "[(1,[erased],2)]")
+	w.wantRows("the erasure", "parts", "[(1,"+privacy.ErasedFor("ann")+",2)]")
 }
 
 // withoutCash is a source of the user's own, which hides a category.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -227,7 +228,8 @@ func TestSmallJobsReadAndWriteOnlyTheirScope(t *testing.T) {
 	livetest.Check(t, w.ops.Repair(t.Context(), "by_email", `["small", "cy@example.com"]`))
 
 	got := fmt.Sprint(w.rows("by_id", "''", "tenant = 'small'"), w.rows("by_email", "''", "tenant = 'small'"))
-	if want := "[(small,ann,[erased],33) (small,cy,cy@example.com,33)] [(small,[erased],[erased],33) (small,cy@example.com,cy@example.com,33)]"; got != want {
+	const rows = "[(small,ann,%[1]s,33) (small,cy,cy@example.com,33)] [(small,%[1]s,%[1]s,33) (small,cy@example.com,cy@example.com,33)]"
+	if want := fmt.Sprintf(rows, privacy.ErasedFor("ann")); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	if after := versions(); !slices.Equal(before, after) || foreign.Load() > 0 {
@@ -304,7 +306,7 @@ func TestAScopedErasureOutlastsItsWorker(t *testing.T) {
 		w.start(view)
 		_, err := w.app.Forget(ctx, c.user, "test", "test")
 		livetest.Check(t, err)
-		if rows := w.rows("by_id", "''", "key = '"+c.user+"'"); !slices.Equal(rows, []string{"(" + c.user + ",[erased],1)"}) {
+		if rows := w.rows("by_id", "''", "key = '"+c.user+"'"); !slices.Equal(rows, []string{"(" + c.user + "," + privacy.ErasedFor(c.user) + ",1)"}) {
 			t.Errorf("got %v, want an erased row", rows)
 		}
 		w.wantShadows(c.shadows)

@@ -86,7 +86,8 @@ func TestDeletionReachesTheInboxOfAnotherShard(t *testing.T) {
 		tenants := s.Apps()["s2"].Tenants()
 		livetest.Check(t, tenants.Suspend(ctx, tenant, "ops", "test"))
 		status, err := tenants.Delete(ctx, tenant, "ops", "test")
-		if got := strings.Join(status.Unchecked, "; "); err != nil || !strings.Contains(got, wantUnchecked) || wantUnchecked == "" && got != "" {
+		if got := strings.Join(status.Unchecked, "; "); errors.Is(err, daybook.ErrFinding) != (got != "") || !status.Complete() ||
+			!strings.Contains(got, wantUnchecked) || wantUnchecked == "" && (got != "" || err != nil) {
 			t.Errorf("deleting %s left %q unchecked, %v, want %q", tenant, got, err, wantUnchecked)
 		}
 	}

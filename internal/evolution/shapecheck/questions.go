@@ -20,9 +20,10 @@ const (
    WHERE scope ~ '^(aggregate|projection|saga events) ' AND jsonb_typeof(record -> 'accepted') = 'array' ORDER BY 1)`
 
 	// PersonalDigestSQL computes a hash of the personal fields that the store's applications have recorded. It omits the
-	// fields that were recorded again only because their type was renamed.
+	// fields that were recorded again only because their type was renamed. Its prefix makes the erasures from before
+	// release 1.0 outdated, because their rows have erased strings without a suffix.
 	PersonalDigestSQL = `(
-  SELECT left(encode(sha256(convert_to(coalesce(string_agg(scope, ' ' ORDER BY scope), ''), 'UTF8')), 'hex'), 32)
+  SELECT '1.0 ' || left(encode(sha256(convert_to(coalesce(string_agg(scope, ' ' ORDER BY scope), ''), 'UTF8')), 'hex'), 32)
     FROM {schema}.shapes WHERE scope LIKE 'personal %' AND NOT record ? 'renamed')`
 )
 

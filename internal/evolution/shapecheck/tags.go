@@ -35,12 +35,12 @@ func (s Scope) withPersonal(fields map[string][]string) map[string][]string {
 
 // CheckTags returns an error for each field that another release tagged as personal and this release does not. It
 // returns no error if this release has passed the check before, because old processes must be able to restart during a
-// deploy. [Checker.LostTags] still reports the fields in that case.
+// deploy. [Checker.LostTags] keeps the fields from being stored in that case.
 func (c Checker) CheckTags(ctx context.Context, scopes ...Scope) error {
 	var refusals []error
-	err := c.eachLostTag(ctx, scopes, func(f finding.Finding, startedBefore bool) {
-		switch {
-		case startedBefore:
+	err := c.eachTagged(ctx, scopes, func(t taggedType) {
+		switch f := t.finding(); {
+		case len(t.lost) == 0, t.startedBefore():
 		case c.Development:
 			refusals = append(refusals, misfit(f.Cause+": "+f.Remedy))
 		default:
@@ -57,13 +57,47 @@ func (m misfit) Error() string { return string(m) }
 
 func (misfit) Is(target error) bool { return target == shape.ErrIncompatible }
 
-// LostTags reports the fields that another release encrypts and this one does not.
-func (c Checker) LostTags(ctx context.Context, scopes ...Scope) (found []finding.Finding, err error) {
-	err = c.eachLostTag(ctx, scopes, func(f finding.Finding, _ bool) { found = append(found, f) })
+// LostTags reports the fields that another release encrypts and this one does not. From then on, their types refuse to
+// store a value in them, unless accepted lists the finding.
+func (c Checker) LostTags(ctx context.Context, accepted []string, scopes ...Scope) (found []finding.Finding, err error) {
+	withheld := map[*upcast.Chain][]string{} // a renamed type has several names
+	err = c.eachTagged(ctx, scopes, func(t taggedType) {
+		fields := withheld[t.chain]
+		if len(t.lost) > 0 {
+			found = append(found, t.finding())
+			finding.Accept(found, accepted)
+		}
+		for _, path := range t.lost {
+			if !found[len(found)-1].Accepted {
+				fields = append(fields, path[strings.LastIndexByte(path, '.')+1:])
+			}
+		}
+		withheld[t.chain] = fields
+	})
+	for chain, fields := range withheld {
+		chain.Withhold(fields)
+	}
 	return found, err
 }
 
-func (c Checker) eachLostTag(ctx context.Context, scopes []Scope, each func(f finding.Finding, startedBefore bool)) error {
+// taggedType is a type of this release in which some release has tagged a field as personal.
+type taggedType struct {
+	kind, name    string
+	chain         *upcast.Chain
+	lost          []string // the Go paths of those fields that have no tag here
+	startedBefore func() bool
+}
+
+func (t taggedType) finding() finding.Finding {
+	return finding.Finding{
+		Code: "personal-tag-lost", Subject: t.name, AfterRollback: true,
+		Cause: fmt.Sprintf("%s %q: field %s is personal in another release, but %s would store it unencrypted, so it could not be erased",
+			t.kind, t.name, strings.Join(t.lost, " and field "), t.chain.GoType()),
+		Remedy: `tag it privacy:"personal", or privacy:"public" if that is intended`,
+	}
+}
+
+func (c Checker) eachTagged(ctx context.Context, scopes []Scope, each func(taggedType)) error {
 	for _, s := range scopes {
 		if s.Partial {
 			continue
@@ -72,30 +106,16 @@ func (c Checker) eachLostTag(ctx context.Context, scopes []Scope, each func(f fi
 		if err != nil {
 			return fmt.Errorf("check the shapes of %s: %w", s.Name, err)
 		}
-		for _, f := range s.lostTags(r) {
-			each(f, slices.Contains(r.Accepted, s.fingerprint(s.Entries(), c.Ignore)))
+		startedBefore := func() bool { return slices.Contains(r.Accepted, s.fingerprint(s.Entries(), c.Ignore)) }
+		for _, name := range slices.Sorted(maps.Keys(r.Personal)) {
+			if t := s.Types[name]; t != nil && t.Current() {
+				_, untagged := personal.Paths(t.Chain.GoType())
+				lost := slices.DeleteFunc(untagged, func(path string) bool { return !slices.Contains(r.Personal[name], path) })
+				each(taggedType{s.Kind, name, t.Chain, lost, startedBefore})
+			}
 		}
 	}
 	return nil
-}
-
-func (s Scope) lostTags(r *record) (found []finding.Finding) {
-	for _, name := range slices.Sorted(maps.Keys(r.Personal)) {
-		t := s.Types[name]
-		if t == nil || !t.Current() {
-			continue
-		}
-		_, untagged := personal.Paths(t.Chain.GoType())
-		if lost := slices.DeleteFunc(untagged, func(path string) bool { return !slices.Contains(r.Personal[name], path) }); len(lost) > 0 {
-			found = append(found, finding.Finding{
-				Code: "personal-tag-lost", Subject: name, AfterRollback: true,
-				Cause: fmt.Sprintf("%s %q: field %s is personal in another release, but %s stores it unencrypted, so it cannot be erased",
-					s.Kind, name, strings.Join(lost, " and field "), t.Chain.GoType()),
-				Remedy: `tag it privacy:"personal", or privacy:"public" if that is intended`,
-			})
-		}
-	}
-	return found
 }
 
 // recordTags stores the paths of the personal fields in each payload type. An erasure uses them to find values that

@@ -10,6 +10,10 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
+// EarlierConsumersSQL is the array of the consumers that a release before 1.0 has installed.
+const EarlierConsumersSQL = `ARRAY(SELECT c.consumer FROM {schema}.consumers c
+ WHERE c.created_at < coalesce((SELECT min(m.applied_at) FROM {schema}.migrations m WHERE m.version >= 71), 'infinity'))`
+
 // UpgradedSagas returns the sagas and reactors that a release before 1.0 has installed. Those releases could install nothing
 // after migration 71, so the answer is the same before and after the upgrade.
 func UpgradedSagas(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync/atomic"
 
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -25,8 +26,8 @@ func (e *NewerVersionError) Error() string {
 // Is matches [ErrNewerVersion].
 func (e *NewerVersionError) Is(target error) bool { return target == ErrNewerVersion }
 
-// Chain decodes every stored version of one payload type into the current Go type. It is immutable and safe for
-// concurrent use.
+// Chain decodes every stored version of one payload type into the current Go type. It is safe for concurrent use, and
+// only [Chain.Withhold] changes it.
 //
 // A payload is decoded only once. The target is the input type of the first Convert step that applies to its version,
 // or the current type if there is none. Rename and Drop steps are applied during that decoding. The Convert steps then
@@ -35,6 +36,8 @@ type Chain struct {
 	codecs   []Codec // the first codec writes new payloads
 	steps    []Step
 	versions []version // versions[0] is version 1
+
+	withheld atomic.Pointer[[]string]
 }
 
 // version says how the payloads of one stored version are read.

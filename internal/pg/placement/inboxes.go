@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -15,7 +16,7 @@ import (
 
 // FinishDeletion removes a tenant that home has deleted from the inboxes of the other shards, and the error of its last
 // move from the directory. It describes the copies that may remain.
-func (c *Cluster) FinishDeletion(ctx context.Context, tenant, home string) (unchecked []string) {
+func (c *Cluster) FinishDeletion(ctx context.Context, tenant, home string) (unchecked []finding.Finding) {
 	for _, shard := range slices.DeleteFunc(c.Names(), func(name string) bool { return name == home }) {
 		var hasInbox bool
 		a, err := c.ask(ctx, shard, tenant)
@@ -23,10 +24,17 @@ func (c *Cluster) FinishDeletion(ctx context.Context, tenant, home string) (unch
 			hasInbox, err = c.PurgeInboxes(ctx, shard, []string{tenant})
 		}
 		if err != nil {
-			unchecked = append(unchecked, fmt.Sprintf("an inbox of shard %q may still have dead letters of the tenant, until its workers or a repeated deletion remove them: %s",
-				shard, strings.Join(strings.Fields(err.Error()), " ")))
+			unchecked = append(unchecked, finding.Finding{
+				Code: "deletion-unchecked", Subject: "shard/" + shard, Guess: true, Suspicion: true,
+				Cause:  fmt.Sprintf("an inbox of shard %q may still have dead letters of the tenant (%s)", shard, strings.Join(strings.Fields(err.Error()), " ")),
+				Remedy: "wait for its workers, or repeat the deletion",
+			})
 		} else if hasInbox && tenancy.State(a.state) == tenancy.Left {
-			unchecked = append(unchecked, fmt.Sprintf("a deletion does not reach the data that inbox handlers wrote on shard %q before the tenant moved: delete it there", shard))
+			unchecked = append(unchecked, finding.Finding{
+				Code: "deletion-unchecked", Subject: "shard/" + shard,
+				Cause:  fmt.Sprintf("a deletion does not reach the data that inbox handlers wrote on shard %q before the tenant moved", shard),
+				Remedy: "delete it there, then accept this finding",
+			})
 		}
 	}
 	_ = c.DropError(ctx, tenant, 0) // the workers drop it later if the directory is down

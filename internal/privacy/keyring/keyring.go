@@ -25,6 +25,16 @@ func ErasedAfterSQL(number, prefix string) string {
 	return `EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.erasure > ` + number + ` AND starts_with(k.subject, ` + prefix + `))`
 }
 
+// HasKeySQL is true if the stored subject that an SQL expression names has a key.
+func HasKeySQL(subject string) string {
+	return `EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.subject = ` + subject + ` AND k.wrapped IS NOT NULL OFFSET 0)`
+}
+
+// HadKeySQL is [HasKeySQL] that also counts a destroyed key.
+func HadKeySQL(subject string) string {
+	return `EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.subject = ` + subject + ` AND k.had_key)`
+}
+
 // LeaseSQL is [Lease] in nanoseconds, or less in a test; see [pgsql.TestCacheSetting].
 var LeaseSQL = pgsql.CacheTimeSQL(Lease)
 

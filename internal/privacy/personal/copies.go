@@ -29,7 +29,8 @@ func HasValue(marked []byte, text string) bool {
 
 const copyRemedy = `would be stored unencrypted: tag it privacy:"personal" and the person's ID privacy:"subject", or tag it privacy:"public"`
 
-// CheckNames reports the untagged fields of t that have the name and type of a personal field of events.
+// CheckNames reports the untagged fields of t that have the name and type of a personal field of events. It does not
+// distinguish a type from pointers to it or slices of it, nor one string type from another.
 func CheckNames(t reflect.Type, events []reflect.Type) (errs []error) {
 	type field struct {
 		name   string
@@ -39,18 +40,40 @@ func CheckNames(t reflect.Type, events []reflect.Type) (errs []error) {
 	for _, event := range events {
 		walkFields(event, seen, func(owner reflect.Type, f reflect.StructField) bool {
 			if roleOf(f) == RolePersonal {
-				owners[field{f.Name, f.Type}] = owner
+				owners[field{f.Name, valueType(f.Type)}] = owner
 			}
 			return true
 		})
 	}
 	walkFields(t, map[reflect.Type]bool{}, func(owner reflect.Type, f reflect.StructField) bool {
-		if source := owners[field{f.Name, f.Type}]; source != nil && roleOf(f) == "" {
+		if source := owners[field{f.Name, valueType(f.Type)}]; source != nil && roleOf(f) == "" {
 			errs = append(errs, fmt.Errorf("field %s.%s is personal in %s, but %s", owner, f.Name, source, copyRemedy))
 		}
 		return roleOf(f) == ""
 	})
 	return errs
+}
+
+func valueType(t reflect.Type) reflect.Type {
+	for (t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice) && t.Name() == "" {
+		t = t.Elem()
+	}
+	if t.Kind() == reflect.String {
+		return reflect.TypeFor[string]()
+	}
+	return t
+}
+
+// FirstFilled returns the first of the named fields that has a value in v and no tag, or "".
+func FirstFilled(v any, names []string) (found string) {
+	roundtrip.Walk(reflect.ValueOf(v), func(v reflect.Value, at roundtrip.Path) bool {
+		f := fieldAt(at)
+		if found == "" && f != nil && slices.Contains(names, f.Name) && roleAt(at) == "" && !v.IsZero() && !(v.Kind() == reflect.String && IsErased(v.String())) {
+			found = nameOf(f)
+		}
+		return found == "" && !roundtrip.HasScalarElements(v.Type())
+	})
+	return found
 }
 
 // roleOf returns the role of f. A field that no codec stores counts as public.

@@ -89,7 +89,7 @@ func TestLateErasedValuesBecomeDistinct(t *testing.T) {
 	}
 	original := payload{make([]orderLine, 5000), []member{{"ann", Erased}}}
 	byField := DistinguishFields(original, func(field string) (uint64, bool) { return 7, field == ".Buyers.Email" })
-	byText := DistinguishTexts(original, func() (uint64, bool) { return 7, true })
+	byText := ReplaceTexts(original, func(string) string { return WithSuffix(7) })
 	want := payload{original.Lines, []member{{"ann", WithSuffix(7)}}}
 	if !reflect.DeepEqual(byField, want) || !reflect.DeepEqual(byText, want) || original.Buyers[0].Email != Erased {
 		t.Errorf("got %v and %v from %v, want copies with a suffix", byField.(payload).Buyers, byText.(payload).Buyers, original.Buyers)

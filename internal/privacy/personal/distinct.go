@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -29,6 +30,19 @@ func Number(text string) uint64 {
 
 // WithSuffix returns [Erased] followed by n in base 36.
 func WithSuffix(n uint64) string { return Erased + strconv.FormatUint(n, 36) }
+
+// ErasedFor returns what the personal strings of subject read as, once it is forgotten.
+func ErasedFor(subject string) string { return WithSuffix(Number(subject)) }
+
+// EncodedFor gives the strings in the stored form of an erased value the suffix of subject.
+func EncodedFor(subject string, erased []byte) []byte {
+	const fixstr = 0xa0 // MessagePack adds the length of a short string to this
+	text := ErasedFor(subject)
+	if packed := append([]byte{fixstr | byte(len(Erased))}, Erased...); bytes.Contains(erased, packed) {
+		return bytes.ReplaceAll(erased, packed, append([]byte{fixstr | byte(len(text))}, text...))
+	}
+	return bytes.ReplaceAll(erased, []byte(Erased), []byte(text))
+}
 
 // Distinguish replaces each erased value in v by a placeholder that is derived from n, so that the values of different
 // subjects do not collide. v must be settable. Distinguish reports whether v had erased values.
@@ -66,16 +80,17 @@ func fieldNames(path roundtrip.Path) (names string) {
 	return names
 }
 
-// DistinguishTexts returns a copy of value in which [Erased] has a suffix in the strings that pick selects. It returns
-// value itself if there are none.
-func DistinguishTexts(value any, pick func() (n uint64, ok bool)) any {
+var erasedText = regexp.MustCompile(regexp.QuoteMeta(Erased) + "[0-9a-z]{0," + strconv.Itoa(maxSuffix) + "}")
+
+// ReplaceTexts returns a copy of value in whose strings replace has changed each erased text. It returns value itself if
+// nothing has changed.
+func ReplaceTexts(value any, replace func(erased string) string) any {
 	edited, changed := value, false
 	roundtrip.Edit(reflect.ValueOf(&edited).Elem(), func(v reflect.Value, _ roundtrip.Path) bool {
-		if v.Kind() == reflect.String && strings.Contains(v.String(), Erased) {
-			if n, ok := pick(); ok {
-				changed = true
-				v.SetString(strings.ReplaceAll(v.String(), Erased, WithSuffix(n)))
-			}
+		if v.Kind() == reflect.String {
+			text := erasedText.ReplaceAllStringFunc(v.String(), replace)
+			changed = changed || text != v.String()
+			v.SetString(text)
 		}
 		return !roundtrip.HasScalarElements(v.Type())
 	})
@@ -87,13 +102,13 @@ func DistinguishTexts(value any, pick func() (n uint64, ok bool)) any {
 
 func isTime(t reflect.Type) bool { return t == reflect.TypeFor[time.Time]() }
 
-// isErasedLeaf reports whether v holds the value that an erasure leaves behind: [Erased] for a string, and otherwise
+// isErasedLeaf reports whether v holds the value that an erasure leaves behind: see [IsErased] for a string, and otherwise
 // the zero value. It returns false for types with fewer than 32 bits, such as bool and int16. They have too few values
 // for [Distinguish] to give each subject a different placeholder.
 func isErasedLeaf(v reflect.Value) bool {
 	switch t := v.Type(); {
 	case t.Kind() == reflect.String:
-		return v.String() == Erased
+		return IsErased(v.String())
 	case v.CanInt(), v.CanUint(), v.CanFloat():
 		return t.Bits() >= 32 && v.IsZero()
 	case isTime(t):

@@ -161,9 +161,14 @@ func (e *envelope) parsePrefix(data []byte) int {
 	return end + crc32.Size
 }
 
-// splice appends the body to plain, with the personal values restored. values has a reader for each subject. If a
-// reader has no data, the values of its subject stay erased.
-func (e *envelope) splice(plain []byte, values []reader) ([]byte, error) {
+// opened has the values of one subject, or only its name if it is forgotten.
+type opened struct {
+	reader
+	forgotten string
+}
+
+// splice appends the body to plain, with the personal values restored. values has an element for each subject.
+func (e *envelope) splice(plain []byte, values []opened) ([]byte, error) {
 	body, slots := reader{rest: e.body}, reader{rest: e.slots}
 	for len(slots.rest) > 0 {
 		plain = append(plain, body.take(slots.number(len(e.body)))...)
@@ -171,6 +176,8 @@ func (e *envelope) splice(plain []byte, values []reader) ([]byte, error) {
 		secrets := &values[slots.number(len(values)-1)]
 		if secrets.rest != nil {
 			value = secrets.chunk()
+		} else {
+			value = EncodedFor(secrets.forgotten, value)
 		}
 		if body.failed || slots.failed || secrets.failed {
 			return nil, errMalformed

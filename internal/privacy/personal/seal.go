@@ -134,7 +134,7 @@ func reveal(data []byte, except string) (plain []byte, forgotten []string, err e
 	if !e.parse(data) {
 		return nil, nil, errMalformed
 	}
-	values := make([]reader, 0, 2)
+	values := make([]opened, 0, 2)
 	for range e.count {
 		ahead := e
 		stored, _ := ahead.next()
@@ -143,9 +143,9 @@ func reveal(data []byte, except string) (plain []byte, forgotten []string, err e
 			return nil, nil, err
 		}
 		if len(secret) == 0 || except != "" && string(stored) == except {
-			values, forgotten = append(values, reader{}), append(forgotten, string(subject))
+			values, forgotten = append(values, opened{forgotten: string(subject)}), append(forgotten, string(subject))
 		} else {
-			values = append(values, reader{rest: secret[1:]})
+			values = append(values, opened{reader: reader{rest: secret[1:]}})
 		}
 	}
 	plain, err = e.splice(make([]byte, 0, len(data)-subjectsAt), values)

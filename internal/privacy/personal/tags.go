@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// Erased replaces the personal strings of a forgotten subject. It is part of the stored format.
+// Erased is the stored form of an erased string. [Reveal] adds the suffix of its subject.
 const Erased = "[erased]"
 
 // Role is the first word of a privacy tag. A field without a tag has the empty role.
@@ -29,7 +29,7 @@ type Tag struct {
 	Role Role
 	// Subject is the Go name of the field that holds the subject, if the tag names one.
 	Subject string
-	// Unique means that the erased value differs for each subject.
+	// Unique means that the erased value differs for each subject, even if it is no string.
 	Unique bool
 }
 

@@ -13,15 +13,18 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// All forgotten subjects have the same erased values, but a unique index accepts a value only once. Handlers and
-// readers may compare values with the erased ones. So a value is made distinct only after it has violated a constraint,
-// and preferably in the statement's arguments, where the handler does not see the change.
+// The erased values of one subject are equal, and only its strings differ from those of other subjects. A unique index
+// accepts a value only once, and a narrow column has no room for the suffix of a string. So a value is changed only after
+// it has violated a constraint, and preferably in the statement's arguments, where the handler does not see the change.
+
+// shortSuffix is the length of the suffix that is tried in a narrow column.
+const shortSuffix = 6
 
 // maxVariants limits how often one event is repeated with other values.
 const maxVariants = 50
 
-// Try calls run in a savepoint. If run violates a unique or exclusion constraint, Try rolls it back and returns the
-// constraint's name.
+// Try calls run in a savepoint. If run violates a constraint that other erased values may satisfy, Try rolls it back and
+// returns the constraint's name.
 func (t *Tap) Try(ctx context.Context, run func() error) (constraint string, err error) {
 	if _, err := t.Tx.Exec(ctx, "SAVEPOINT daybook_erased"); err != nil {
 		return "", err
@@ -44,16 +47,23 @@ func (t *Tap) Try(ctx context.Context, run func() error) (constraint string, err
 	return constraint, err
 }
 
-// violated returns the unique or exclusion constraint that caused err, or "". It also checks the connection's last
+// violated returns the constraint or the limit of length that caused err, or "". It also checks the connection's last
 // error, because a handler may have replaced the error.
 func (t *Tap) violated(err error) (constraint string) {
 	const uniqueViolation, exclusionViolation = "23505", "23P01"
+	const tooLong, checkViolation = "22001", "23514"
 	server, ok := errors.AsType[*pgconn.PgError](err)
 	if conn := t.Conn().PgConn(); !ok && err != nil && conn.TxStatus() == 'E' {
 		server, _ = service.ConnFailures(conn)
 	}
-	if server == nil || server.Code != uniqueViolation && server.Code != exclusionViolation {
+	if server == nil || !slices.Contains([]string{uniqueViolation, exclusionViolation, tooLong, checkViolation}, server.Code) {
 		return ""
+	}
+	if t.variant != nil {
+		t.variant.misfit = server.Code == tooLong || server.Code == checkViolation
+	}
+	if server.Code == tooLong { // the message has only the column's type, which tells two limits apart
+		return server.Message
 	}
 	return server.TableName + "." + server.ConstraintName
 }
@@ -103,15 +113,25 @@ type variant struct {
 	seed              string
 	picked            int
 	arguments, fields []string // the places that were seen
+	short, bare       []string // the arguments again, as places that keep a part of their suffix, or none
 	chosen            []string
+	misfit            bool // the latest violation may be due to a suffix, and is no collision
 }
 
 func (v *variant) changes() bool { return v != nil && len(v.chosen) > 0 }
 
 // options lists the sets of places to try, least intrusive first.
 func (v *variant) options() [][]string {
-	options := append(slices.Collect(slices.Chunk(v.arguments, 1)), v.arguments)
-	return append(slices.AppendSeq(options, slices.Chunk(v.fields, 1)), slices.Concat(v.arguments, v.fields))
+	first, second := v.arguments, v.fields
+	if v.misfit {
+		first, second = v.short, v.bare
+	}
+	options := append(slices.Collect(slices.Chunk(first, 1)), first)
+	options = slices.AppendSeq(options, slices.Chunk(second, 1))
+	for i := 0; v.misfit && i < len(second); i++ { // one value may be a key, which must keep its suffix
+		options = append(options, slices.Delete(slices.Clone(second), i, i+1))
+	}
+	return append(options, slices.Concat(first, second))
 }
 
 // pick adds a place to seen. If the place is chosen, it returns a new number for the value there. The number has 31
@@ -127,11 +147,27 @@ func (v *variant) pick(seen *[]string, place string) (n uint64, chosen bool) {
 	return personal.Number(fmt.Sprint(v.seed, " ", v.picked)) >> 33, true
 }
 
+// text returns the value for an erased text in an argument.
+func (v *variant) text(place, erased string) string {
+	n, distinct := v.pick(&v.arguments, place)
+	_, short := v.pick(&v.short, "short "+place)
+	_, bare := v.pick(&v.bare, "bare "+place)
+	switch {
+	case distinct:
+		return personal.WithSuffix(n)
+	case bare:
+		return personal.Erased
+	case short:
+		return erased[:min(len(erased), len(personal.Erased)+shortSuffix)]
+	}
+	return erased
+}
+
 // statement returns sql and args with distinct values at the chosen places.
 func (v *variant) statement(sql string, args []any) (string, []any) {
 	args = slices.Clone(args)
 	for i := range args {
-		args[i] = personal.DistinguishTexts(args[i], func() (uint64, bool) { return v.pick(&v.arguments, fmt.Sprint("argument ", i, " of ", sql)) })
+		args[i] = personal.ReplaceTexts(args[i], func(erased string) string { return v.text(fmt.Sprint("argument ", i, " of ", sql), erased) })
 	}
 	parts := strings.Split(sql, "'"+personal.Erased+"'")
 	changed := parts[0]

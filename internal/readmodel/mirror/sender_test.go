@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -245,7 +246,7 @@ func TestHotKeyStarvesNoWait(t *testing.T) {
 	}
 	_, err := s.app.Forget(s.ctx, "ada", "test", "request")
 	s.check(err)
-	if row := s.index.Rows("")["4"]; row != (book{Name: "[erased]", Title: "Notes", Editions: 1}) {
+	if row := s.index.Rows("")["4"]; row != (book{Name: privacy.ErasedFor("ada"), Title: "Notes", Editions: 1}) {
 		t.Errorf("after the erasure, the target has %+v", row)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -70,7 +71,7 @@ func TestErasuresAndDeletionsWaitForTheTarget(t *testing.T) {
 			acme.wantEqual(view, 1)
 			s.check(s.app.Tenants().Suspend(s.ctx, "acme", "test", "unpaid"))
 			s.eraseThroughOutage(func() (erasure.Status, error) { return s.app.Forget(acme.ctx, "ada", "test", "request") })
-			if row := s.index.Rows("acme")["a"]; row != (book{Name: "[erased]", Title: "Notes", Editions: 1}) {
+			if row := s.index.Rows("acme")["a"]; row != (book{Name: privacy.ErasedFor("ada"), Title: "Notes", Editions: 1}) {
 				t.Errorf("after the erasure, the target has %+v", row)
 			}
 			s.eraseThroughOutage(func() (erasure.Status, error) { return s.app.Tenants().Delete(s.ctx, "acme", "test", "left") })

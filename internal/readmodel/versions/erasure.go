@@ -87,9 +87,9 @@ SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+buildsWithDe
        ELSE NOT d.writes_outside OR d.on_erasure = 'callback' OR v.consumer = ANY (e.projections) END`, subjects, names)
 }
 
-// Unmark removes the marks that [MarkUnchecked] left for a subject. It is called when that subject is erased again.
-func Unmark(ctx context.Context, tx pgx.Tx, store, subject string) error {
-	_, err := tx.Exec(ctx, pgsql.Expand("DELETE FROM {schema}.projection_erasures WHERE subject = $1", store), subject)
+// Unmark removes the marks that [MarkUnchecked] left for subjects. It is called when they are erased again.
+func Unmark(ctx context.Context, tx pgx.Tx, store string, subjects []string) error {
+	_, err := tx.Exec(ctx, pgsql.Expand("DELETE FROM {schema}.projection_erasures WHERE subject = ANY ($1)", store), subjects)
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/base/control"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -17,21 +18,22 @@ const (
 	PendingErasuresSQL = `SELECT subject, number, requested_at FROM {schema}.erasures WHERE completed_at IS NULL`
 	// EverErasedSQL is true once an erasure or a deletion has been requested.
 	EverErasedSQL = `EXISTS (SELECT FROM {schema}.erasures)`
-	// EventsErasedSQL is true once an erasure has found a subject in an event.
-	EventsErasedSQL = `EXISTS (SELECT FROM {schema}.erasures WHERE events > 0)`
+	// EverDeletedSQL is true once the deletion of a stream or tenant has been requested.
+	EverDeletedSQL = `EXISTS (SELECT FROM {schema}.erasures e WHERE ` + control.IsDeletionSQL + `
+   AND NOT starts_with(e.subject, '` + control.DeletionPrefix + control.MovedTenant + `'))`
+	// IsOutdatedSQL is true if erasure e has completed with other personal tags than today's, or before release 1.0. It
+	// counts as pending, because the workers repeat it.
+	IsOutdatedSQL = "(e.completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL + " AND e.checked_tags IS DISTINCT FROM " + shapecheck.PersonalDigestSQL + ")"
+	// AnyOutdatedSQL is true if there is such an erasure.
+	AnyOutdatedSQL = `EXISTS (SELECT FROM {schema}.erasures e WHERE ` + IsOutdatedSQL + `)`
 )
-
-// AppliedErasuresSQL counts the completed erasures that have changed the events of a projection, or of those that it
-// reads. projection is an SQL expression.
-func AppliedErasuresSQL(projection string) string {
-	return `(SELECT count(*) FROM {schema}.erasures e WHERE e.events > 0 AND e.completed_at IS NOT NULL AND ` + projection + ` = ANY (e.projections || e.readers))`
-}
 
 // CountErasures counts the deletions that have begun to change views, and with personal also all other erasures. It
 // reports whether one of them is pending.
 func CountErasures(ctx context.Context, db pgsql.DB, store string, personal bool) (count int64, pending bool, err error) {
 	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures e WHERE $1 OR `+control.IsDeletionSQL+` AND phase <> 'consumers'`, store),
+SELECT count(*), bool_or(completed_at IS NULL OR `+IsOutdatedSQL+`) IS TRUE
+  FROM {schema}.erasures e WHERE $1 OR `+control.IsDeletionSQL+` AND phase <> 'consumers'`, store),
 		personal).Scan(&count, &pending)
 	return count, pending, err
 }

@@ -28,6 +28,8 @@ type Subject struct {
 	Fold replaycheck.Fold
 	// NewWorker returns a Worker for a build, without a pool and a source. It is nil except for a view.
 	NewWorker func(versions.Build) Worker
+	// Erasure is the method by which it removes personal data, such as [versions.EraseByCallback], or empty.
+	Erasure string
 	// Lossy is the reason why the view's table cannot be created, or nil.
 	Lossy error
 	// Declared returns the build that an installation would create, in a store with or without tenants.
