@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -23,7 +24,7 @@ type Task = func(ctx context.Context) error
 
 // Run starts the workers of the App's roles, and then the tasks. It runs until ctx ends, a task or worker fails, or the
 // last task returns. It fails at once on a wiring mistake, a missing migration or an unreachable database. It waits out
-// later outages.
+// later outages. After a restore, the tasks and readiness wait until its erasures are repeated.
 //
 // Shutdown is ordered. Readiness fails and the tasks stop first, so the requests that [Serve] drains can still send
 // commands and wait for views. Inboxes, scheduled jobs, sagas, asynchronous commands, projections and the relay follow,
@@ -87,7 +88,20 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 		}
 	}
 	r.started = time.Now()
+	if err := a.awaitRestore(ctx, r); err != nil && len(tasks) > 0 {
+		return errors.Join(err, s.stop())
+	}
 	return a.supervise(ctx, caller, &s, &a.cfg, tasks)
+}
+
+// awaitRestore delays the tasks and readiness until the workers have repeated the erasures of a restore.
+func (a *App) awaitRestore(ctx context.Context, r *runtime) error {
+	defer a.restoring.Store(false)
+	return versions.AwaitRestoredErasures(ctx, a.healthDB(r), a.cfg.Schema, versions.Completed, func() {
+		a.restoring.Store(true)
+		a.cfg.Logger.Warn("daybook: the App serves nothing until the workers have repeated the erasures of a restore",
+			"remedy", "see `daybook erasure list`; to serve the erased data meanwhile, run `daybook epoch accept-loss`")
+	})
 }
 
 // checkImports repeats the check of [App.Open] if history may have been imported since.
@@ -126,6 +140,8 @@ func (a *App) roleNames() (names []string) {
 type lifecycle struct {
 	phase atomic.Pointer[phase]
 	stop  atomic.Pointer[func()] // ends Run and waits for it; nil unless Run was called
+
+	restoring atomic.Bool // see [App.awaitRestore]
 }
 
 func (l *lifecycle) currentPhase() phase { return *cmp.Or(l.phase.Load(), new(starting)) }

@@ -50,6 +50,8 @@ func (s *Shards) For(ctx context.Context) (*App, *pgxpool.Pool, error) {
 	app = s.apps[shard]
 	if _, err := app.open(ctx); err != nil {
 		return nil, nil, outage.MarkElsewhere(placement.Blame(shard, pgsql.MarkOutage(err)))
+	} else if app.restoring.Load() && !tenancy.IsWorker(ctx, tenant) {
+		return nil, nil, outage.MarkElsewhere(placement.Blame(shard, fmt.Errorf("%w: it is repeating the erasures of a restore", eventstore.ErrUnavailable)))
 	}
 	return app, app.pool, nil
 }
@@ -57,7 +59,7 @@ func (s *Shards) For(ctx context.Context) (*App, *pgxpool.Pool, error) {
 // serves reports whether the App is open and tenant is active there.
 func (a *App) serves(ctx context.Context, tenant string) bool {
 	r := a.opened.Load()
-	if r == nil {
+	if r == nil || a.restoring.Load() {
 		return false
 	}
 	// The new context drops the mark of a worker, which would also be admitted to a shard that its tenant has left.

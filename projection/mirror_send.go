@@ -67,7 +67,10 @@ func (s *supervisor) startMirrors(ctx context.Context) {
 		}
 		s.senders = append(s.senders, sender)
 		s.tasks.Go(ctx, fmt.Sprintf("projection: mirror %s of %s", m.name, m.view.ConsumerRef()), func() error {
-			sender.Run(ctx)
+			// A restored view must not send the people whom the target has already lost.
+			if versions.AwaitRestoredErasures(ctx, s.conns.Background, m.ref().Store, versions.ViewsClean, func() {}) == nil {
+				sender.Run(ctx)
+			}
 			return nil
 		})
 	}

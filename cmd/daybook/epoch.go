@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,7 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/losses"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -43,16 +46,7 @@ undone.`,
 			Args:    cobra.NoArgs,
 			RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), postgres.EpochKeep) },
 		},
-		&cobra.Command{
-			Use:   "new",
-			Short: "Start a new epoch after possible data loss",
-			Long: `Start a new epoch when events may be missing, such as after restoring a backup.
-Old tokens are rejected. Rebuild every read model that is ahead of the log. This
-cannot be undone.`,
-			Example: examples(`epoch new --database postgres://localhost/shop`),
-			Args:    cobra.NoArgs,
-			RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), postgres.EpochNew) },
-		},
+		epochNewCommand(s),
 		&cobra.Command{
 			Use:   "accept-loss LOSS",
 			Short: "Close the finding about lost commits",
@@ -64,6 +58,47 @@ and other systems. A later loss is a new finding.`,
 			RunE:    func(cmd *cobra.Command, args []string) error { return s.acceptLoss(cmd.Context(), args[0]) },
 		},
 	)
+	return cmd
+}
+
+func epochNewCommand(s *settings) *cobra.Command {
+	var list string
+	var none bool
+	cmd := &cobra.Command{
+		Use:   "new",
+		Short: "Start a new epoch after possible data loss",
+		Long: `Start a new epoch when events may be missing, such as after restoring a backup.
+Old tokens are rejected, and every mirror sends its rows again. Rebuild every
+read model that is ahead of the log. This cannot be undone.
+
+A backup still has the people and streams that were erased after it was taken.
+The command therefore first imports your latest "erasure export". Applications
+serve nothing until their workers have repeated those erasures.`,
+		Example: examples(`epoch new --erasures erasures.jsonl`, `epoch new --no-erasures`),
+		Args:    cobra.NoArgs,
+	}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ctx := cmd.Context()
+		return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
+			if _, err := postgres.ReadEpoch(ctx, pool, s.schema); err != nil {
+				return err
+			} else if none == (list != "") {
+				return errors.New("a restore brings erased people and deleted streams back: " +
+					"give either --erasures FILE with your latest `daybook erasure export`, or --no-erasures if nothing was erased or deleted since the backup")
+			} else if none {
+				return s.applyEpoch(ctx, pool, postgres.EpochNew)
+			}
+			// The list comes first, so that the store cannot open without it. A tenant that is moving needs the open store.
+			added, err := s.importList(ctx, erasure.New(pool, s.schema), list)
+			if err != nil && !errors.Is(err, eventstore.ErrTenantMoved) {
+				return fmt.Errorf("the epoch is unchanged: %w", err)
+			}
+			printf(s.errOut, s.hint("%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n"), pluralize(added, "erasure"))
+			return errors.Join(s.applyEpoch(ctx, pool, postgres.EpochNew), err)
+		})
+	}
+	cmd.Flags().StringVar(&list, "erasures", "", "first import this `FILE` of \"erasure export\"; - is standard input")
+	cmd.Flags().BoolVar(&none, "no-erasures", false, "state that nothing was erased or deleted since the backup")
 	return cmd
 }
 
@@ -89,43 +124,47 @@ func (s *settings) acceptLoss(ctx context.Context, name string) error {
 	})
 }
 
-// runEpoch applies action, unless it is 0, and prints the epoch.
 func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) error {
-	return s.withDatabase(ctx, func(pool *pgxpool.Pool) (err error) {
-		var info postgres.EpochInfo
-		if action == 0 {
-			info, err = postgres.ReadEpoch(ctx, pool, s.schema)
-		} else {
-			info, err = postgres.SetEpoch(ctx, pool, s.schema, action)
-		}
-		if err != nil {
-			return err
-		} else if action != 0 {
-			s.releaseAfterEpoch(ctx, pool)
-		}
-		if action == postgres.EpochNew {
-			s.suspectLoss(ctx, pool)
-			s.remindOfMirrors(ctx, pool)
-		}
-		if s.json {
-			err = printJSON(s.out, map[string]any{
-				"epoch": info.Epoch, "created_at": info.CreatedAt.UTC(), "partitions": info.Partitions,
-				"made_for": info.MadeFor, "found": info.Found, "settled": info.Settled(),
-			})
-		} else {
-			err = printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
-		}
-		if !info.Settled() {
-			return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if the copy is complete and current, otherwise `daybook epoch new`")
-		}
-		return err
-	})
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error { return s.applyEpoch(ctx, pool, action) })
 }
 
-// remindOfMirrors names the mirrors whose targets may have rows from the lost commits.
+// applyEpoch applies action, unless it is 0, and prints the epoch.
+func (s *settings) applyEpoch(ctx context.Context, pool *pgxpool.Pool, action postgres.EpochAction) (err error) {
+	var info postgres.EpochInfo
+	if action == 0 {
+		info, err = postgres.ReadEpoch(ctx, pool, s.schema)
+	} else {
+		info, err = postgres.SetEpoch(ctx, pool, s.schema, action)
+	}
+	if err != nil {
+		return err
+	}
+	if action == postgres.EpochNew {
+		s.suspectLoss(ctx, pool)
+		s.remindOfMirrors(ctx, pool)
+	}
+	if action != 0 {
+		s.releaseAfterEpoch(ctx, pool)
+	}
+	if s.json {
+		err = printJSON(s.out, map[string]any{
+			"epoch": info.Epoch, "created_at": info.CreatedAt.UTC(), "partitions": info.Partitions,
+			"made_for": info.MadeFor, "found": info.Found, "settled": info.Settled(),
+		})
+	} else {
+		err = printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
+	}
+	if !info.Settled() {
+		return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if the copy is complete and current, otherwise `daybook epoch new`")
+	}
+	return err
+}
+
+// remindOfMirrors names the mirrors whose targets may have rows that only the lost commits had. The store no longer knows
+// their keys.
 func (s *settings) remindOfMirrors(ctx context.Context, pool *pgxpool.Pool) {
 	views, _ := mirror.Views(ctx, pool, s.schema) // the epoch has changed, whatever this returns
 	for _, name := range slices.Sorted(maps.Keys(views)) {
-		printf(s.errOut, "the target of mirror %s may have rows that its view has lost: call Resend, then delete the rows with an earlier Revision\n", name)
+		printf(s.errOut, "Mirror %s sends all its rows again. When that copy has ended, delete the target's rows with an earlier Revision.\n", name)
 	}
 }

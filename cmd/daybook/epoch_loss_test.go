@@ -66,8 +66,8 @@ func TestNewEpochIsASuspectedLossThatNamesTheMirrors(t *testing.T) {
 	wantRun(t, "epoch keep"+db, 0)
 	wantRun(t, "check --findings --fail-on suspicion"+db, 0, "no findings")
 
-	wantRun(t, "epoch new"+db, 0)
-	wantRun(t, "check --findings"+db, 0, "finding commits-lost:epoch-", "mirrors: search", "call Resend")
+	wantRun(t, "epoch new --no-erasures"+db, 0)
+	wantRun(t, "check --findings"+db, 0, "finding commits-lost:epoch-", "mirrors: search", "earlier Revision", "!call Resend")
 	wantRun(t, "check --findings --fail-on suspicion"+db, 1)
 	found, err := newApp().Findings(ctx)
 	if err != nil || len(found) != 1 || found[0].Accepted || !found[0].Suspicion {
@@ -82,6 +82,6 @@ func TestNewEpochIsASuspectedLossThatNamesTheMirrors(t *testing.T) {
 	}
 	wantRun(t, "check --findings --fail-on suspicion"+db, 0, "accepted finding "+id)
 
-	wantRun(t, "epoch new"+db, 0)
+	wantRun(t, "epoch new --no-erasures"+db, 0)
 	wantRun(t, "check --findings --fail-on suspicion"+db, 1)
 }

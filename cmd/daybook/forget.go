@@ -166,7 +166,7 @@ func erasureCommand(s *settings) *cobra.Command {
 		Short: "List erasures, and reapply them after a restore",
 		Long: `An erasure is the record of one "daybook forget" or "daybook stream delete".
 Restoring an older backup brings destroyed keys and deleted streams back. Keep
-an export apart from your backups, and import it after a restore.`,
+an export apart from your backups, and give it to "epoch new" after a restore.`,
 		Example: examples(`erasure list`),
 		Args:    rejectUnknownCommand, RunE: showHelp,
 	}
@@ -270,17 +270,21 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures, tenant
 	return w.Flush()
 }
 
-func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path string, wait bool) error {
-	in := s.in
-	if path != "-" {
-		file, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-		in = file
+// importList reapplies the erasures in a file, or in standard input if path is "-".
+func (s *settings) importList(ctx context.Context, e *erasure.Erasures, path string) (added int, _ error) {
+	if path == "-" {
+		return e.Import(ctx, s.in)
 	}
-	added, err := e.Import(ctx, in)
+	file, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	return e.Import(ctx, file)
+}
+
+func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path string, wait bool) error {
+	added, err := s.importList(ctx, e, path)
 	if err != nil {
 		return err
 	} else if !wait {

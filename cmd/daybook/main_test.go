@@ -72,7 +72,7 @@ func TestEpochNewChangesTheEpoch(t *testing.T) {
 	if out, err := run(t, "epoch"); err != nil || !strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch: got %v, want the unchanged epoch:\n%s", err, out)
 	}
-	if out, err := run(t, "epoch", "new"); err != nil || strings.Contains(out, before.Epoch.String()) {
+	if out, err := run(t, "epoch", "new", "--no-erasures"); err != nil || strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch new with the variable set: got %v, want a new epoch:\n%s", err, out)
 	}
 }
@@ -228,7 +228,7 @@ func TestEpochConfirmsMovedStore(t *testing.T) {
 	if out, err := run(t, "epoch", "keep", "--database", url); err != nil || !strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch keep: got %v, want the same epoch:\n%s", err, out)
 	}
-	if out, err := run(t, "epoch", "new", "--database", url); err != nil || strings.Contains(out, before.Epoch.String()) {
+	if out, err := run(t, "epoch", "new", "--no-erasures", "--database", url); err != nil || strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch new kept the epoch: %v\n%s", err, out)
 	}
 }

@@ -20,7 +20,7 @@ func TestReleaseAndEvictAfterARestore(t *testing.T) {
 	}
 	east.run(placed("1"), "import", "-", "--tenant", "acme")
 	alone := "--database " + pgtest.URL(east.pool) + " "
-	wantRun(t, alone+"epoch new", 0, "does not serve 2 tenants yet", "give all shards")
+	wantRun(t, alone+"epoch new --no-erasures", 0, "does not serve 2 tenants yet", "give all shards")
 	wantRun(t, alone+"tenant list", 0, "acme held east", "bolt held east")
 	wantRun(t, alone+"tenant release", exitRefused, "give all shards")
 	wantRun(t, alone+"tenant release --force", 0, "released 2 tenants")
@@ -29,7 +29,7 @@ func TestReleaseAndEvictAfterARestore(t *testing.T) {
 	livetest.Exec(t, west.pool, `SET LOCAL daybook.placed = 'acme';
 INSERT INTO daybook.tenants (name, state, secret) VALUES ('acme', 'active', '');
 INSERT INTO daybook.tenant_moves (tenant, mover, copied) VALUES ('acme', 7, 7)`)
-	wantRun(t, all+"epoch new --shard east", 0, "!Warning")
+	wantRun(t, all+"epoch new --no-erasures --shard east", 0, "!Warning")
 	wantRun(t, all+"tenant list", 0, "acme outdated east", "acme active west", "bolt active east")
 	wantRun(t, all+"status --over 0", 0, "has an older copy", "!has been outdated")
 	wantRun(t, all+"tenant evict acme --shard west", exitRefused, "no shard has shown a newer copy")

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/readmodel/mirror"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -24,7 +25,8 @@ const (
 	// no writes in between. Checkpoints and tokens stay valid.
 	EpochKeep EpochAction = iota + 1
 	// EpochNew declares that data may be missing or different, as after restoring a backup or writing to a copy. The
-	// store gets a new epoch. Tokens of the old epoch are rejected, and consumers that were ahead must be rebuilt.
+	// store gets a new epoch. Tokens of the old epoch are rejected, and consumers that were ahead must be rebuilt. Every
+	// mirror sends its rows again. After a restore, use `daybook epoch new` instead, which also repeats the erasures.
 	EpochNew
 )
 
@@ -122,6 +124,9 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if action == EpochNew {
 		registry.QueueFenceAll(b, schema)
 	}
+	if action == EpochNew && version >= mirrorsVersion {
+		mirror.QueueCopyAll(b, schema)
+	}
 	send := func(tx pgx.Tx) error { return tx.SendBatch(ctx, b).Close() }
 	if err := pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), send); err != nil {
 		return EpochInfo{}, fmt.Errorf("postgres: set epoch: %w", err)
@@ -129,8 +134,8 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	return readEpoch(ctx, pool, schema)
 }
 
-// The first schema versions that have timelines and online rebuilds.
-const timelinesVersion, rebuildsVersion = 9, 10
+// The first schema versions that have timelines, online rebuilds and mirrors.
+const timelinesVersion, rebuildsVersion, mirrorsVersion = 9, 10, 64
 
 const (
 	// After a move to another cluster, a different timeline does not indicate a failover.

@@ -48,7 +48,7 @@ func TestAurora(t *testing.T) {
 		livetest.Refuse(t, h.admin, name, "55000")
 	}
 	h.run("migrate")
-	h.run("epoch new")
+	h.run("epoch new --no-erasures")
 	c := h.startCheckout(0)
 	standby := h.standby()
 	reader := h.connect(h.url(standby), 2)

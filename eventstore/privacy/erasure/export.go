@@ -16,6 +16,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 )
@@ -45,7 +46,7 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 // ID. Unfinished saga instances do not prevent a deletion.
 //
 // If a tenant is moving, has left, or is unknown to this shard, Import applies the lines of the other tenants, and
-// returns their count with an error that names the tenant.
+// returns their count with an error that names the tenant, and matches [eventstore.ErrTenantMoved].
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
 	notHeld := map[string]bool{}
 	err = e.request(ctx, func(tx pgx.Tx) error {
@@ -63,9 +64,9 @@ func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err erro
 	if err != nil {
 		return 0, e.wrapError(fmt.Errorf("import: %w", err))
 	} else if len(notHeld) > 0 {
-		return added, e.wrapError(fmt.Errorf("import: nothing was erased for these tenants, which this store does not serve: %s\n"+
+		return added, e.wrapError(fmt.Errorf("import: nothing was erased for these tenants, which this store does not serve%.0w: %s\n"+
 			"let any move end, and import their lines on the shard that `daybook tenant list` names; if a restore has lost a tenant, add it first\n"+
-			"all other lines are imported (%d new): see `daybook erasure list`", strings.Join(slices.Sorted(maps.Keys(notHeld)), ", "), added))
+			"all other lines are imported (%d new): see `daybook erasure list`", eventstore.ErrTenantMoved, strings.Join(slices.Sorted(maps.Keys(notHeld)), ", "), added))
 	}
 	return added, nil
 }
@@ -100,7 +101,7 @@ func readRequests(r io.Reader, each func(Request) error) error {
 	if err := lines.Err(); err != nil {
 		return fmt.Errorf("line %d: %w", n, err)
 	} else if empty {
-		return errors.New("the list is empty, as after a failed export: skip the import only if no subject was ever forgotten")
+		return errors.New("the list is empty, as after a failed export: go without it only if nothing was ever erased or deleted")
 	}
 	return nil
 }

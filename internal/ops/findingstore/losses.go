@@ -35,9 +35,13 @@ func Losses(ctx context.Context, db pgsql.DB, schema string) (found []Stored, _ 
 		if loss.Seen {
 			f.Cause = "a failover or restore has lost commits that other systems may know of"
 		}
+		resend := "call Resend on each mirror, and when its copy has ended"
+		if loss.IsEpoch() {
+			f.Remedy, resend = "reconcile the systems that got messages or calls", "when the copy of a mirror has ended"
+		}
 		if len(views) > 0 {
 			f.Cause += ", such as the targets of these mirrors: " + strings.Join(slices.Sorted(maps.Keys(views)), ", ")
-			f.Remedy += "; call Resend on each mirror, and when its copy has ended, delete the target's rows with an earlier Revision"
+			f.Remedy += "; " + resend + ", delete the target's rows with an earlier Revision"
 		}
 		f.Remedy += "; then run `" + safetext.Command("daybook epoch accept-loss %s", loss.Name) + "`, or add " + f.ID() + " to Config.Accept"
 		found = append(found, Stored{f, "the database", Audit, loss.At})

@@ -7,6 +7,7 @@ package losses
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -26,6 +27,11 @@ type Loss struct {
 	At time.Time
 }
 
+const epochPrefix = "epoch-"
+
+// IsEpoch reports whether an operator has declared the loss with a new epoch.
+func (l Loss) IsEpoch() bool { return strings.HasPrefix(l.Name, epochPrefix) }
+
 const insertSQL = `INSERT INTO {schema}.findings (program, wiring, kind, checked_at, list) `
 
 // RecordSeen records a loss if the commit at a position, which a process has read in that epoch, is gone. All processes
@@ -44,9 +50,20 @@ SELECT '', coalesce((SELECT min(upper(r)) - 1 FROM unnest(s.skipped) r WHERE upp
 // RecordNewEpoch records a suspected loss for the epoch that an operator has just given the store.
 func RecordNewEpoch(ctx context.Context, db pgsql.DB, schema string) error {
 	_, err := db.Exec(ctx, pgsql.Expand(insertSQL+`
-SELECT '', 'epoch-' || left(s.epoch::text, 8), 'loss suspected', clock_timestamp(), '[]' FROM {schema}.store s WHERE s.singleton
+SELECT '', '`+epochPrefix+`' || left(s.epoch::text, 8), 'loss suspected', clock_timestamp(), '[]' FROM {schema}.store s WHERE s.singleton
     ON CONFLICT DO NOTHING`, schema))
 	return err
+}
+
+// OpenEpoch returns when an operator last gave the store a new epoch, or the zero time if all such losses are accepted.
+func OpenEpoch(ctx context.Context, db pgsql.DB, schema string) (at time.Time, _ error) {
+	all, err := List(ctx, db, schema)
+	for _, loss := range all {
+		if !loss.Accepted && loss.IsEpoch() {
+			at = loss.At
+		}
+	}
+	return at, err
 }
 
 // Accept accepts what is known of a loss, and reports whether there is one of that name. A suspected loss is open again

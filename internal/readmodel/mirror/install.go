@@ -97,6 +97,9 @@ func (r Ref) StartCopy(ctx context.Context, db pgsql.DB) (found bool, err error)
 	return tag.RowsAffected() > 0, err
 }
 
+// QueueCopyAll makes every mirror of a restored store send every row.
+func QueueCopyAll(b *pgx.Batch, store string) { b.Queue(expand(startCopySQL+"id = "+ownID, store)) }
+
 // Switch starts a copy of the next table, and marks the keys that only the former one has. It must run in the transaction
 // of the switch, because that table may be dropped next.
 func (r Ref) Switch(ctx context.Context, tx pgx.Tx, former, next Table) error {
