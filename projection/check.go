@@ -94,7 +94,7 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 			mismatches[i] = d.shapeError("Tables", stored.Tables, want.Tables)
 		case slices.Contains(dropped, i):
 			mismatches[i] = &NotInstalledError{d.ref.Name, d.ref.Version, "table " + tables[i] + " does not exist"}
-		case d.shape != nil && !slices.Equal(stored.Fields, d.shape):
+		case d.shape != nil && !stored.HasShape(d.shape):
 			mismatches[i] = d.shapeError("windows and columns", stored.Fields, d.shape)
 		case len(wire.LostFields(stored.Fields, want.Fields)) > 0:
 			mismatches[i] = d.shapeError("jsonb fields", wire.LostFields(stored.Fields, want.Fields), wire.LostFields(want.Fields, stored.Fields))
@@ -133,7 +133,7 @@ func (d *definition) ownBuilds(builds []versions.Build) []versions.Build {
 }
 
 func (d *definition) typesChanged(b versions.Build) bool {
-	return b.Types == nil || b.Fields == nil && d.table.Fields() != nil || len(b.ChangedTypes(d.types)) > 0
+	return b.Types == nil || b.Fields == nil && d.table.Fields() != nil || len(b.ChangedTypes(d.types)) > 0 || b.LacksLateRule()
 }
 
 // outdated reports whether the stored build b may differ from d, so that [definition.update] must run.
@@ -180,7 +180,10 @@ func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []version
 				"consumer", b.Name, "version", b.Version, "types", gained)
 		}
 	}
-	return nil
+	if !slices.ContainsFunc(d.ownBuilds(builds), versions.Build.LacksLateRule) {
+		return nil
+	}
+	return versions.SetLateRule(ctx, tx, registry.Ref(d.ref), d.shape)
 }
 
 // adopt registers any builds that an earlier release installed, and returns all builds of the definitions.

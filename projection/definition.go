@@ -76,6 +76,8 @@ type definition struct {
 	// events are applied in log order, so that a failed event stops the projection, or blocks its tenant.
 	shape   []string
 	ordered bool
+
+	declarations
 }
 
 // in returns d with the table that it has in a store with or without tenants.
@@ -189,6 +191,7 @@ func (x *extended) define() (*definition, error) {
 	d := &definition{
 		ref: x.ConsumerRef(), types: s.Types, fingerprint: versions.Handlers, setup: s.Setup, segments: 1, manual: s.ManualSwitch,
 		tables: s.Tables, shape: s.Shape, ordered: true, subject: s.Subject, panics: new(panicLog),
+		declarations: declarations{lacksLateRule: s.LacksLateRule},
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier {
 			return s.Bind(b.Storage(), b.Role == versions.Active, background)
 		},

@@ -195,7 +195,7 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 		s = d.subject()
 	}
 	s.Ref, s.Types, s.Personal = registry.Ref(d.ref), d.types, d.erasure == versions.EraseByRebuild
-	s.Replace = d.replace
+	s.Replace, s.Ask = d.replace, d.ask
 	s.Declared = func(tenants bool) versions.Build {
 		stored, _ := d.in(tenants) // Install reports the error
 		return cmp.Or(stored, d).declared()

@@ -20,8 +20,8 @@ func revenueWindows(storeSchema string) *window.View[decimal.Decimal] {
 	}
 	return window.New(window.Config[decimal.Decimal]{
 		Name: name, Version: 1, Events: events, StoreSchema: storeSchema,
-		Windows:  window.Days(time.UTC),
-		Lateness: 100 * 365 * 24 * time.Hour, // a file imported later may correct any day
+		Windows: window.Days(time.UTC),
+		Late:    window.CountLate, // a file imported later may correct any day
 		Folds: []window.Fold[decimal.Decimal]{window.On(
 			func(e projection.Event[OrderPlaced]) (key string, at time.Time) { return "", e.Payload.At },
 			func(sum decimal.Decimal, e projection.Event[OrderPlaced]) (decimal.Decimal, error) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"slices"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -106,31 +104,12 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	p.queue(b, p.loadClock).QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
 	keys, times := p.spec.probes(p.chunk)
 	p.queue(b, p.load, keys, times).Query(p.rows.into(&p.stored))
-	var imports eventlog.Imports
-	if p.spec.HistoryAge == 0 {
-		from, to := positionSpan(p.chunk)
-		imports.Load(b, p.ConsumerRef().Store, from, to)
-	}
 	err := send(ctx, tx, b)
-	for i := range p.chunk {
-		p.chunk[i].imported = imports.Contains(p.chunk[i].event)
-	}
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) { // no event is at fault
 		return consumer.Stop(fmt.Errorf("window: %s is missing or not granted to this role: grant USAGE on its schema and "+
 			"SELECT, INSERT, UPDATE, DELETE on all tables there; if it was dropped, raise Version: %w", p.rowSQL.Quoted, err))
 	}
 	return err
-}
-
-// positionSpan returns the lowest and the highest position of items. A subscription orders them only within a key.
-func positionSpan[S any](items []item[S]) (from, to int64) {
-	from = math.MaxInt64
-	for i := range items {
-		position := items[i].event.Position.Ordinal()
-		from = min(from, position)
-		to = max(to, position)
-	}
-	return from, to
 }
 
 // Apply implements [consumer.Plan].

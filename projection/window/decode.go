@@ -76,7 +76,6 @@ type item[S any] struct {
 	fold           func(S, part) (S, error) // nil for invalid parts and control events
 	invalid        string                   // a LateEvent.Reason
 	flush, advance bool
-	imported       bool // the event was stored by an import; not determined if HistoryAge is set
 }
 
 // controlWrite returns the event that flushes the named projection, or else advances its event time.
@@ -159,13 +158,6 @@ func (s *spec[S]) warnAbout(items []item[S]) {
 			s.warnOnce(it, "window: an event dated over a minute after it was recorded cannot move the watermark: check the producer's clock")
 		}
 	}
-}
-
-// warnUnfired logs that history has changed closed windows. It logs for every batch, because each change may need an
-// operator.
-func (s *spec[S]) warnUnfired(first *item[S], changes int) {
-	cmp.Or(s.warnings.logger, slog.Default()).Warn("window: history changed closed windows without calling OnFire: set HistoryAge if OnFire can handle corrections",
-		"consumer", s.Name, "changes", changes, "type", first.event.Type, "position", first.event.Position.String())
 }
 
 func (s *spec[S]) warnOnce(it *item[S], message string) {

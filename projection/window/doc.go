@@ -12,8 +12,8 @@
 // Read the windows with [View.Range] or [View.Find], or react to them with [Config.OnFire].
 //
 // The watermark is the highest event time minus [Config.MaxDelay]. A window fires when the watermark reaches its end. A
-// later event corrects the window within [Config.Lateness], and is otherwise stored as a [LateEvent]. Imported history
-// is not late; see [Config.HistoryAge].
+// later event still corrects its row, and fires it again within [Config.Lateness]. To keep the rows of closed windows as
+// they are, set [Config.Late] to [Freeze].
 //
 // Results depend only on the log, not on the worker's clock, batch sizes or restarts. An event that keeps failing
 // therefore stops the projection instead of becoming a dead letter. See docs/guides/windows.md.

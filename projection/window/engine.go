@@ -44,12 +44,7 @@ type engine[S any] struct {
 	byKey   map[string][]*entry[S] // sessions, sorted by start
 	spans   []span                 // reused between items
 	changes changes[S]
-	// importing is set while the current item may change closed windows.
-	importing bool
-	moved     bool // the current item is moved; see [spec.isMoved]
-	// unfired counts the changes of closed windows that OnFire was not called for.
-	unfired      int
-	firstUnfired *item[S]
+	moved   bool // the current item is moved; see [spec.isMoved]
 }
 
 func (s *spec[S]) newEngine(c *clock) *engine[S] {
@@ -103,9 +98,6 @@ func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[
 			return changes[S]{}, &consumer.EventError{Index: items[i].index, Err: err}
 		}
 	}
-	if fire != nil && g.unfired > 0 {
-		s.warnUnfired(g.firstUnfired, g.unfired)
-	}
 	g.changes.put = make([]Row[S], 0, len(g.rows))
 	for _, e := range g.sorted() {
 		if e.changed {
@@ -130,13 +122,12 @@ func (g *engine[S]) step(it *item[S]) error {
 		g.observe(g.clock, it)
 	case it.fold != nil:
 		g.observe(g.clock, it)
-		g.importing = g.isImport(g.clock, it)
 		return g.add(it)
 	}
 	return nil
 }
 
-// add folds an item into those of its windows that are not closed.
+// add folds an item into those of its windows that are not frozen.
 func (g *engine[S]) add(it *item[S]) (err error) {
 	defer consumer.Recover(&err, "window: ", "folding the event")
 	missed := 0
@@ -161,18 +152,14 @@ func (g *engine[S]) add(it *item[S]) (err error) {
 	return nil
 }
 
-// open returns the row for window w, ready to change, or nil if it is closed.
+// open returns the row for window w, ready to change, or nil if it is frozen.
 func (g *engine[S]) open(key string, w span) (*entry[S], error) {
 	if g.sessions {
-		overlapping := g.overlapping(key, w)
-		if g.revivesClosedSession(overlapping, w) {
-			return nil, nil
-		}
-		if len(overlapping) > 0 {
+		if overlapping := g.overlapping(key, w); len(overlapping) > 0 {
 			return g.merge(overlapping, w)
 		}
 	}
-	if g.closed(w.end) {
+	if g.frozen(w.end) {
 		return nil, nil
 	}
 	if e := g.rows[rowID{key, w.start}]; e != nil {
@@ -183,11 +170,11 @@ func (g *engine[S]) open(key string, w span) (*entry[S], error) {
 	return e, nil
 }
 
-// closed reports whether the current item is too late for a window.
-func (g *engine[S]) closed(end int64) bool { return !g.importing && g.expired(end) }
+// frozen reports whether a window no longer changes.
+func (g *engine[S]) frozen(end int64) bool { return g.Late == Freeze && g.closed(end) }
 
-// expired reports whether a window is closed to live events.
-func (g *engine[S]) expired(end int64) bool {
+// closed reports whether a window no longer fires.
+func (g *engine[S]) closed(end int64) bool {
 	past := g.clock.Watermark - end
 	return past >= 0 && (g.Lateness == 0 || past > g.Lateness.Microseconds())
 }
@@ -206,11 +193,10 @@ func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {
 	}
 	e.live = !g.moved || e.live && e.Status == Open
 	e.Status, e.changed = Open, true
-	switch corrects := g.importing && g.expired(e.End.UnixMicro()); {
-	case corrects && g.firesOnce():
-		g.correctWithoutFiring(e, it)
-	case corrects && g.moved && g.fire != nil:
-		g.warnOnce(it, "window: imported history changes closed windows without calling OnFire, although HistoryAge is set: import with RunEffects if OnFire must get it")
+	if g.closed(e.End.UnixMicro()) {
+		if e.Status = Final; e.Firings > 0 {
+			e.Status = Corrected
+		}
 	}
 	return g.fireIfDue(e)
 }
@@ -279,10 +265,10 @@ func (g *engine[S]) overlapping(key string, w span) []*entry[S] {
 	return before[i:]
 }
 
-// merge returns one session that covers w and the sessions overlapping it, or nil if one of those is closed.
+// merge returns one session that covers w and the sessions overlapping it, or nil if one of those is frozen.
 func (g *engine[S]) merge(overlapping []*entry[S], w span) (_ *entry[S], err error) {
 	first, last := overlapping[0], overlapping[len(overlapping)-1]
-	if g.closed(first.End.UnixMicro()) {
+	if g.frozen(first.End.UnixMicro()) {
 		return nil, nil
 	}
 	for _, e := range overlapping {

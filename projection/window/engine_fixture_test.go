@@ -32,10 +32,11 @@ func locateTick(e projection.Event[tick]) (string, time.Time) {
 	return string(e.Payload.Key), time.Unix(e.Payload.At, 0)
 }
 
-// tickConfig lists the event times of each window, so a value shows which events were folded and in which order.
+// tickConfig lists the event times of each window, so a value shows which events were folded and in which order. It
+// freezes its windows, so the rows also show when they closed.
 func tickConfig(w Windows) Config[string] {
 	return Config[string]{
-		Name: "ticks", Version: 1, Events: tickEvents, Windows: w, MaxDelay: 5 * time.Second,
+		Name: "ticks", Version: 1, Events: tickEvents, Windows: w, MaxDelay: 5 * time.Second, Late: Freeze,
 		Folds: []Fold[string]{On(locateTick, func(s string, e projection.Event[tick]) (string, error) {
 			return fmt.Sprint(s, e.Payload.At, " "), nil
 		})},
@@ -45,8 +46,7 @@ func tickConfig(w Windows) Config[string] {
 
 // tickLog is a log whose record times and partitions the test chooses.
 type tickLog struct {
-	events   []eventstore.RecordedEvent
-	appended map[int]bool // by index; the other events are imported
+	events []eventstore.RecordedEvent
 }
 
 func importedTicks(times ...int64) *tickLog {
@@ -121,7 +121,6 @@ func (d *engineDriver) play(t *testing.T, l *tickLog, endsBatch func() bool) eng
 	livetest.Check(t, err)
 	from := 0
 	for i := range items {
-		items[i].imported = !l.appended[items[i].index]
 		if items[i].flush || i == len(items)-1 || endsBatch() {
 			d.apply(t, items[from:i+1])
 			from = i + 1

@@ -213,6 +213,7 @@ func TestCompileRejectsInvalidConfig(t *testing.T) {
 		"time.Local":              {Windows: Months(time.Local)},
 		"MaxDelay: -1ns":          {MaxDelay: -1},
 		"Lateness: -1ns":          {Lateness: -1},
+		"Late: 3":                 {Late: 3},
 		"MaxJump: -1ns":           {MaxJump: -1},
 		"Idle: -1ns":              {Idle: -1},
 		"Segments: 1025":          {Segments: 1025},

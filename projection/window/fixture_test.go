@@ -56,6 +56,11 @@ func counting(name string) window.Config[int] {
 	return cfg
 }
 
+func frozen(cfg window.Config[int]) window.Config[int] {
+	cfg.Late = window.Freeze
+	return cfg
+}
+
 // publishing is counting with an OnFire that enqueues the row on the topic name and then calls after, if any.
 func publishing(name string, after func(context.Context) error) window.Config[int] {
 	cfg := counting(name)

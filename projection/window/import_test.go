@@ -215,7 +215,7 @@ func TestImportTellsManyWindowsApart(t *testing.T) {
 func TestTransferKeepsLateEventsLate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	view := window.New(counting("clicks"))
+	view := window.New(frozen(counting("clicks")))
 	database := func(w *fixture) transfer.Database {
 		return transfer.Database{Pool: w.pool, Store: w.store, Schema: "daybook", Progress: func(string, int64, int64) {}}
 	}
@@ -227,28 +227,17 @@ func TestTransferKeepsLateEventsLate(t *testing.T) {
 	source := newFixture(t, view)
 	source.store = livetest.Store(t, source.pool, postgres.Config{Clock: func() time.Time { return time.Now().Add(-24 * time.Hour) }})
 	source.append("a", clicksAt(1, 2, 500, 501, 3)...) // the last is late
-	source.importClicks(clicksAt(14)...)
+	source.importClicks(clicksAt(14)...)               // and so is this one
 	var file bytes.Buffer
 	_, err := database(source).Export(source.ctx, &file)
 	livetest.Check(t, err)
-	const want = "0=2 10=1 500=2"
+	const want = "0=2 500=2"
 	expect(t, "the source", rows(source), want)
 
-	for _, c := range []struct {
-		runSagas bool
-		live     []click
-		want     string
-	}{
-		{want: want},
-		{runSagas: true, want: want},
-		{live: []click{{Key: "live", Second: 9000}, {Key: "live", Second: 9001}}, want: "0=3 10=1 500=2"}, // after newer traffic, all are history
-	} {
+	for _, runSagas := range []bool{false, true} {
 		target := newFixture(t, view)
-		if c.live != nil {
-			target.append("live", c.live...)
-		}
-		_, err = database(target).Import(target.ctx, bytes.NewReader(file.Bytes()), transfer.ImportOptions{RunSagas: c.runSagas})
+		_, err = database(target).Import(target.ctx, bytes.NewReader(file.Bytes()), transfer.ImportOptions{RunSagas: runSagas})
 		livetest.Check(t, err)
-		expect(t, fmt.Sprint(c), rows(target), c.want)
+		expect(t, fmt.Sprint("with effects: ", runSagas), rows(target), want)
 	}
 }

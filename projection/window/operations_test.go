@@ -46,7 +46,7 @@ func TestReadsUseOnlyVersionsWithTheSameWindows(t *testing.T) {
 func TestFirstBuildInBulk(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	v := window.New(counting("clicks"))
+	v := window.New(frozen(counting("clicks")))
 	w := newFixture(t)
 	for _, second := range []int64{1, 11, 21, 2} {
 		w.append("a", slices.Repeat(clicksAt(second), 400)...)

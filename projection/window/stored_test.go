@@ -39,15 +39,17 @@ func checkKnownAnswers(t *testing.T, size int) {
 		name                       string
 		windows                    window.Windows
 		lateness                   time.Duration
+		rule                       window.LateRule
 		rows, fired, late, recount string
 	}{
-		{"tumbling", window.Tumbling(10 * time.Second), 0, tumbled, tumbled, "[8]", recounted},
-		{"lateness", window.Tumbling(10 * time.Second), 10 * time.Second, "0=6/corrected 10=5 20=3 30=1", "0=5 0=6/corrected 10=5 20=3 30=1", "[]", recounted},
-		{"sliding", window.Sliding(10*time.Second, 5*time.Second), 0, slid, slid, "[8]", "0=6 5=6 10=5 15=3 20=3 25=3 30=1"},
-		{"sessions", window.Sessions(4 * time.Second), 0, split, split, "[]", split},
+		{"tumbling", window.Tumbling(10 * time.Second), 0, 0, "0=6/corrected 10=5 20=3 30=1", tumbled, "[]", recounted},
+		{"frozen", window.Tumbling(10 * time.Second), 0, window.Freeze, tumbled, tumbled, "[8]", recounted},
+		{"lateness", window.Tumbling(10 * time.Second), 10 * time.Second, 0, "0=6/corrected 10=5 20=3 30=1", "0=5 0=6/corrected 10=5 20=3 30=1", "[]", recounted},
+		{"sliding", window.Sliding(10*time.Second, 5*time.Second), 0, window.Freeze, slid, slid, "[8]", "0=6 5=6 10=5 15=3 20=3 25=3 30=1"},
+		{"sessions", window.Sessions(4 * time.Second), 0, 0, split, split, "[]", split},
 	} {
 		for _, cfg := range []window.Config[int]{publishing(c.name, nil), counting(c.name + "_silent")} {
-			cfg.Windows, cfg.Lateness = c.windows, c.lateness
+			cfg.Windows, cfg.Lateness, cfg.Late = c.windows, c.lateness, c.rule
 			v := window.New(cfg)
 			livetest.Check(t, projection.Install(w.ctx, w.pool, v))
 			token := w.flush(v)
@@ -74,7 +76,7 @@ func TestStoredStateIgnoresBatchBoundaries(t *testing.T) {
 	for kind, windows := range []window.Windows{window.Sessions(4 * time.Second), window.Sliding(200*time.Second, time.Second)} {
 		var results []string
 		for _, size := range []int{3, 500} {
-			cfg := publishing(fmt.Sprintf("k%d_%d", kind, size), nil)
+			cfg := frozen(publishing(fmt.Sprintf("k%d_%d", kind, size), nil))
 			cfg.Windows, cfg.Lateness, cfg.Segments = windows, 5*time.Second, 2
 			v := window.New(cfg)
 			livetest.Check(t, projection.Install(w.ctx, w.pool, v))
@@ -104,8 +106,8 @@ func TestTokensFlushAndAdvanceUnderTheRuntimeRole(t *testing.T) {
 	expect(t, "advanced", rowsOf(w, v, token), "0=2 10=1/open")
 	w.flush(v)
 	w.flush(v)
-	expect(t, "reopened", rowsOf(w, v, w.append("a", clicksAt(3, 12)...)), "0=2 10=2/open")
-	expect(t, "flushed again", rowsOf(w, v, w.flush(v)), "0=2 10=2/corrected")
+	expect(t, "reopened", rowsOf(w, v, w.append("a", clicksAt(3, 12)...)), "0=3/corrected 10=2/open")
+	expect(t, "flushed again", rowsOf(w, v, w.flush(v)), "0=3/corrected 10=2/corrected")
 	expect(t, "messages", w.messages("clicks"), "0=2 10=1 10=2/corrected")
 	_, err = v.Advance(w.ctx, w.store, time.Time{})
 	if _, ok := errors.AsType[*eventstore.InvalidError](err); !ok {
@@ -127,7 +129,7 @@ func TestMissingGrantStopsTheProjection(t *testing.T) {
 func TestRangeFindAndLate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	v := window.New(counting("clicks"))
+	v := window.New(frozen(counting("clicks")))
 	w := newFixture(t, v)
 	w.append("a", clicksAt(knownTimes...)...)
 	token := w.append("b", click{Key: "o'k", Second: 30}, click{Key: "\x00", Second: 30}, click{Second: -1})
@@ -236,7 +238,7 @@ func TestChangedDefinitionIsRefused(t *testing.T) {
 	w := newFixture(t, viewOf[int]("clicks"), viewOf[[]struct{ A int }]("lists"))
 	size, kind, segments, timing := counting("clicks"), counting("clicks"), counting("clicks"), publishing("clicks", nil)
 	size.Windows, kind.Windows, segments.Segments, timing.Lateness = window.Tumbling(time.Hour), window.Sessions(10*time.Second), 2, time.Hour
-	for i, v := range []projection.Definition{window.New(size), window.New(kind), window.New(segments), viewOf[string]("clicks"), viewOf[[]struct{ B int }]("lists")} {
+	for i, v := range []projection.Definition{window.New(size), window.New(kind), window.New(segments), window.New(frozen(counting("clicks"))), viewOf[string]("clicks"), viewOf[[]struct{ B int }]("lists")} {
 		for _, err := range []error{projection.Install(w.ctx, w.pool, v), w.runner(projection.Config{}, v).Run(w.ctx)} {
 			if _, ok := errors.AsType[*projection.ShapeError](err); !ok {
 				t.Errorf("change %d: got %v, want a ShapeError", i, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -57,6 +58,7 @@ func New[S any](cfg Config[S]) *View[S] {
 	x := extension.Spec{
 		Name: cfg.Name, Version: cfg.Version, StoreSchema: cfg.StoreSchema, Events: cfg.Events, ManualSwitch: cfg.ManualSwitch,
 		Tables: []string{cfg.Name, cfg.Name + lateSuffix}, Setup: v.setup, Subject: v.subject, Err: errors.Join(configErr, rowsErr, lateErr),
+		LacksLateRule: cfg.Late == 0,
 		Bind: func(schema string, active bool, background *pgxpool.Pool) consumer.Applier {
 			bound := v.bind(schema, active)
 			bound.reads = newFireReads(registry.Ref(v.ConsumerRef()), background)
@@ -67,7 +69,7 @@ func New[S any](cfg Config[S]) *View[S] {
 		x.Bulk = func(schema string) consumer.Bulk { return &bulk[S]{plan: plan[S]{applier: v.bind(schema, false)}} }
 	}
 	if x.Err == nil {
-		x.Types, x.Shape = v.spec.types, append([]string{v.spec.shape}, v.rows.shape()...)
+		x.Types, x.Shape = v.spec.types, slices.Concat([]string{v.spec.shape}, v.rows.shape(), []string{cfg.Late.stored()})
 		v.spec.settler = func() func(*S) error {
 			settle := v.rows.settler()
 			return func(value *S) error { return settle(reflect.ValueOf(value).Elem()) }
@@ -192,8 +194,8 @@ type Status string
 // The states of a window.
 const (
 	Open      Status = "open"      // has not fired with this value
-	Final     Status = "final"     // fired once, or holds only history; a late event or history may still correct it
-	Corrected Status = "corrected" // fired again, or changed by history
+	Final     Status = "final"     // fired once, or holds only late events; another may still correct it
+	Corrected Status = "corrected" // fired again, or changed by a late event
 )
 
 // Row is the result for one key in the window [Start, End). Times are in UTC. A corrected session replaces all
@@ -207,7 +209,8 @@ type Row[S any] struct {
 	Value   S
 }
 
-// LateEvent identifies an event that is missing from at least one of its windows.
+// LateEvent identifies an event that is missing from at least one of its windows. It has an invalid key or time, or
+// the window was frozen; see [Freeze].
 type LateEvent struct {
 	Position  int64     // see [eventstore.PositionAt]
 	ID        uuid.UUID // of the part, if the event is split
@@ -216,7 +219,7 @@ type LateEvent struct {
 	Key       string    // empty if invalid
 	At        time.Time // the event time; zero if invalid
 	Watermark time.Time // zero if there was none yet
-	Missed    int       // how many of its windows were closed
+	Missed    int       // how many of its windows were frozen
 	Reason    string    // "late", "invalid time" or "invalid key"
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/window"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -33,6 +34,7 @@ type program struct {
 	sharedIDs       bool // that view has SharedIDs
 	stateView       bool // that view has the folds of the aggregate, and can be searched and queried by tag
 	pastLoads       bool // a handler loads the payees as of each payroll
+	frozenWindow    bool // a window with Freeze counts the payrolls
 	unrelatedView   bool // an inline view folds events that never occur
 	inlineHandler   bool // an inline handler copies each deposit
 	poolHook        bool
@@ -194,6 +196,9 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 	if p.pastLoads {
 		b.app.Project(b.payslips())
 	}
+	if p.frozenWindow {
+		b.app.Project(payrollsPerDay())
+	}
 	if p.broker != nil {
 		b.app.Publish(topic, p.broker)
 	}
@@ -348,6 +353,15 @@ func receipts(events *eventstore.Catalog) projection.Definition {
 			return err
 		})},
 	}
+}
+
+func payrollsPerDay() projection.Definition {
+	return window.New(window.Config[int]{
+		Name: "payrolls_per_day", Version: 1, Events: payrollEvents, Windows: window.Days(time.UTC), MaxDelay: time.Hour, Late: window.Freeze,
+		Folds: []window.Fold[int]{window.On(
+			func(e projection.Event[payroll]) (string, time.Time) { return "", e.RecordedAt },
+			func(n int, _ projection.Event[payroll]) (int, error) { return n + 1, nil })},
+	})
 }
 
 // payslips records the balance of each payee before a payroll, while the saga is already paying it.

@@ -385,6 +385,12 @@ func (w *workload) audit() {
 		w.auditSearch(projection.Query{Search: "entry cred"})
 		w.auditSearch(projection.Query{Where: map[string]any{"tags": projection.Contains(creditEntry)}})
 	}
+	if w.frozenWindow {
+		const missing = "SELECT count(*) - (SELECT sum(value)::bigint FROM readmodels.payrolls_per_day) FROM daybook.events WHERE type = $1"
+		if n := livetest.QueryValue[int64](t, w.admin, missing, "payroll.ordered"); n != 0 {
+			t.Errorf("the windows lack %d payrolls", n)
+		}
+	}
 	if w.pastLoads {
 		if got := livetest.QueryValue[int64](t, w.admin, "SELECT sum(cents) FROM readmodels.payslips"); got != w.beforePay {
 			t.Errorf("the handler has loaded balances of %d cents, want %d", got, w.beforePay)

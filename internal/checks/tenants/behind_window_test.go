@@ -1,7 +1,6 @@
 package tenants
 
 import (
-	"math"
 	"testing"
 	"time"
 
@@ -20,7 +19,7 @@ func TestWindowCountsEveryEventOfABacklog(t *testing.T) {
 	const burst = 1200
 	f := newBehindFixture(t)
 	counts := window.New(window.Config[int]{
-		Name: "counts", Version: 1, Events: behindEvents, Windows: window.Tumbling(time.Minute), HistoryAge: math.MaxInt64,
+		Name: "counts", Version: 1, Events: behindEvents, Windows: window.Tumbling(time.Minute), Late: window.Freeze,
 		Folds: []window.Fold[int]{window.On(
 			func(e projection.Event[behindEntry]) (string, time.Time) {
 				return "all", meterStart.Add(time.Duration(e.Position.Ordinal()) * time.Second)

@@ -193,7 +193,7 @@ func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
 		return nil
 	})
 	usage := window.New(window.Config[int]{
-		Name: "usage", Version: 1, Events: meterEvents, Windows: window.Tumbling(time.Minute), HistoryAge: 1<<63 - 1,
+		Name: "usage", Version: 1, Events: meterEvents, Windows: window.Tumbling(time.Minute), Late: window.Freeze,
 		Folds: []window.Fold[int]{window.On(
 			func(e projection.Event[meterRead]) (string, time.Time) { return e.Stream.ID, e.Payload.At },
 			func(n int, _ projection.Event[meterRead]) (int, error) { return n + 1, nil })},

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -61,7 +60,7 @@ func storeEffect(ctx context.Context, tx pgx.Tx, note string) error {
 // meterUsage sums the readings of ten minutes, and stores each firing in effects. A negative reading fails until fixed.
 func meterUsage(version int, fixed *atomic.Bool) *window.View[int] {
 	return window.New(window.Config[int]{
-		Name: "usage", Version: version, Events: meterEvents, Windows: window.Tumbling(10 * time.Minute), HistoryAge: math.MaxInt64, MaxJump: 1000 * time.Hour,
+		Name: "usage", Version: version, Events: meterEvents, Windows: window.Tumbling(10 * time.Minute), Late: window.Freeze, MaxJump: 1000 * time.Hour,
 		Folds: []window.Fold[int]{window.On(
 			func(e projection.Event[meterRead]) (string, time.Time) { return e.Stream.ID, e.Payload.At },
 			func(n int, e projection.Event[meterRead]) (int, error) {

@@ -69,7 +69,7 @@ func (r *Reading) checkWindows() {
 			}
 			r.report(c.problem(age), escalate(age < lateLimit, Info, Warning), LateEvents,
 				fmt.Sprintf("%s has left %s out of its windows.", c.title(), events),
-				fmt.Sprintf("See the reasons in the SQL view %s_late. To count them, raise Lateness, set or lower HistoryAge for history, or correct the fold, then run %s. Otherwise the warning ends a day after the last burst.", l.name, c.command("rebuild")))
+				fmt.Sprintf("See the reasons in the SQL view %s_late. Correct the key or time in the fold, and run %s. To count the events that a frozen window has left out, remove Freeze in a new Version. Otherwise the warning ends a day after the last burst.", l.name, c.command("rebuild")))
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -37,6 +38,8 @@ type Subject struct {
 	// Replace rebuilds the projection in place, as a development database does after an edit. If the projection
 	// cannot be rebuilt, it returns the reason with its remedy.
 	Replace func(ctx context.Context, pool *pgxpool.Pool, safeHead int64) (kept string, err error)
+	// Ask returns an error for each declaration that the projection lacks, given the installed versions of its name.
+	Ask func(ctx context.Context, db pgsql.DB, installed []versions.Installed) (open []error, err error)
 }
 
 // SampleRows is the number of rows that a [Sample] takes from each end of the table, and from the start of the log.

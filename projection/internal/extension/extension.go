@@ -28,8 +28,10 @@ type Spec struct {
 	Err error
 	// Types lists the stored event types to read, sorted.
 	Types []string
-	// Shape lists the properties that cannot change within a version.
+	// Shape lists the properties that cannot change within a version. The last is the rule for late events.
 	Shape []string
+	// LacksLateRule is set if that rule is only the default.
+	LacksLateRule bool
 	// Bind and Bulk apply events to the tables of one build. Bulk may be nil. background is a pool apart from that of
 	// the batches, or nil.
 	Bind func(schema string, active bool, background *pgxpool.Pool) consumer.Applier

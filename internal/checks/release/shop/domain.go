@@ -75,7 +75,7 @@ func orderView(name string, version int) projection.View[string, order] {
 
 // revenue sums the orders in each seven-day window, and stores the sum when the window fires.
 var revenue = window.New(window.Config[int64]{
-	Name: "revenue", Version: 1, Events: events, Windows: window.Tumbling(7 * 24 * time.Hour).Offset(0),
+	Name: "revenue", Version: 1, Events: events, Windows: window.Tumbling(7 * 24 * time.Hour).Offset(0), Late: window.CountLate,
 	Folds: []window.Fold[int64]{window.On(
 		func(e projection.Event[placed]) (string, time.Time) {
 			return "all", time.Date(2026, time.January, e.Payload.Day, 12, 0, 0, 0, time.UTC)

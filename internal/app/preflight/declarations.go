@@ -1,0 +1,35 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/app/wiring"
+	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+)
+
+// checkDeclarations refuses each projection that needs a declaration because of what the store holds.
+func checkDeclarations(ctx context.Context, in input, _ *outcome) error {
+	subjects, err := wiring.InspectAll(in.Program.Projections())
+	if err != nil || !slices.ContainsFunc(subjects, func(s viewcheck.Subject) bool { return !s.Declared(false).IsView() }) {
+		return err
+	}
+	installed, err := versions.ListInstalled(ctx, in.Pool, in.Schema)
+	if err != nil {
+		return fmt.Errorf("list the installed projections: %w", err)
+	}
+	var open several
+	for _, s := range subjects {
+		asked, err := s.Ask(ctx, in.Pool, installed[s.Ref.Name])
+		if err != nil {
+			return err
+		}
+		open = append(open, asked...)
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	return open
+}
