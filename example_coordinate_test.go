@@ -283,7 +283,7 @@ func ExampleApp_Project_deadLetter() {
 			booked <- e.Stream.ID // a real handler writes through the transaction
 			return nil
 		}
-		return projection.Projection{Name: "ledger", Version: 1, Events: OrderEvents, Handlers: []projection.Handler{projection.Handle(book)}}
+		return projection.Projection{Name: "ledger", Version: 1, ForeignTables: true, Events: OrderEvents, Handlers: []projection.Handler{projection.Handle(book)}}
 	}
 
 	ctx := context.Background()

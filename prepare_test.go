@@ -142,7 +142,7 @@ func TestSettingsOfASetupDoNotReachTheStart(t *testing.T) {
 	defer app.Close()
 	apptest.RegisterOrders(app)
 	app.Project(projection.Projection{
-		Name: "own", Version: 1, Events: apptest.Events,
+		Name: "own", Version: 1, ForeignTables: true, Events: apptest.Events,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "SET application_name = setup")
 			return err

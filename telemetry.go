@@ -46,7 +46,7 @@ func (a *App) attachTelemetry(*wiring.Program) error {
 func (a *App) identifyTelemetry() {
 	a.identity = instrument.App{
 		Hooks: a.hooks, Bus: a.bus, Pool: a.pool, Schema: a.cfg.Schema, Tally: &a.tally,
-		Epoch: a.epoch, Logger: a.cfg.Logger, Accept: a.cfg.Accept, ReportPresent: a.reportPresent,
+		Epoch: a.epoch, Logger: a.cfg.Logger, Accept: a.cfg.Accept,
 		Partitions: lazyStore{a}.Partitions, HeadToken: lazyStore{a}.headToken,
 	}
 	if a.pool == nil { // Migrate and Run report the nil pool
@@ -56,14 +56,6 @@ func (a *App) identifyTelemetry() {
 	if a.hooks != nil {
 		a.identity.Register()
 	}
-}
-
-func (a *App) reportPresent(ctx context.Context, reads instrument.PresentReads) {
-	var background *pgxpool.Pool
-	if r := a.opened.Load(); reads.MayWait && r != nil && r.pool != nil {
-		background = r.pool.Background
-	}
-	a.checks.ReportPresent(ctx, background, reads.Projection, reads.Version, reads.Sources)
 }
 
 func (a *App) epoch() uuid.UUID {

@@ -102,6 +102,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	if err != nil {
 		return Result[stateBox]{}, wrapStoreError("handle "+r.typ.stream(id).String(), err)
 	}
+	defer copies.Decide(ctx)()
 	ctx = copies.Without(ctx)
 	short := r.typ.stream(id)
 	stream := short.InTenant(tenant)

@@ -1,6 +1,7 @@
 package aggregate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,9 @@ func (l Loaded[S]) Exists() bool { return l.Version > 0 }
 // is not an error; see [Loaded.Exists]. Load takes no lock, so the state may be stale when it returns. To act on a
 // state, use [Repository.Handle] or [Transact].
 //
+// In the handler of a projection that is not inline, Load returns the state as of the handler's event, as [AtPosition]
+// does, unless the projection declares that it loads the present.
+//
 // Besides errors of the store, Load returns:
 //
 //   - [*eventstore.InvalidError] for an invalid ID.
@@ -59,8 +63,11 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 		return stateBox{}, 0, misuse("load %s: a daybook.Transaction would not notice if that state changed before its commit: "+
 			"use In(w, id).State()", stream)
 	}
-	if handler := copies.From(ctx); handler != nil && config.readsPresent(handler.Handling()) {
-		handler.NotePresent(r.typ.category)
+	var handled copies.Handling // zero unless the load ends at the event of a handler
+	if h := copies.HandlingOf(ctx); h.AtEvent() && config.position == nil && config.at == nil {
+		if handled = h; config.asOf == nil {
+			config.position = new(h.Position)
+		}
 	}
 	command, ctx := covered.Take(ctx)
 	ctx, noteLoad := r.traceForHandler(ctx)
@@ -69,7 +76,7 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 		case config.position != nil:
 			return r.loadAtPosition(ctx, stream, config)
 		case config.asOf != nil:
-			return r.loadAsOf(ctx, stream, config)
+			return r.loadAsOf(ctx, stream, config, handled.Position)
 		case config.at != nil:
 			return r.loadAt(ctx, stream, *config.at)
 		case config.replay:
@@ -78,11 +85,11 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 		return r.read(ctx, stream)
 	})
 	noteLoad(state.version)
-	if err != nil {
+	epoch, _ := r.history()
+	if err := cmp.Or(handled.CheckStore(epoch), err); err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", stream, err)
 	}
 	if command != nil {
-		epoch, _ := r.history()
 		command.NoteRead(tokens.Of(epoch, stream, state.partition, state.lastRead))
 	}
 	if checker := r.abilities.ReplayChecker(); checker != nil {
@@ -232,7 +239,8 @@ func (r *repository) loadAt(ctx context.Context, stream eventstore.StreamID, v e
 	return state, err
 }
 
-func (r *repository) loadAsOf(ctx context.Context, stream eventstore.StreamID, config loadConfig) (state loaded, err error) {
+// loadAsOf also leaves out the events after through, unless that is zero.
+func (r *repository) loadAsOf(ctx context.Context, stream eventstore.StreamID, config loadConfig, through eventstore.Position) (state loaded, err error) {
 	t := *config.asOf
 	invalid := func(reason, remedy string) error {
 		return &eventstore.InvalidError{Field: "AsOf", Value: t.Format(time.RFC3339Nano), Reason: reason, Remedy: remedy}
@@ -247,7 +255,7 @@ func (r *repository) loadAsOf(ctx context.Context, stream eventstore.StreamID, c
 		return state, err
 	}
 	for recorded, err := range r.store.ReadStream(ctx, stream, eventstore.Range{}) {
-		if err != nil || recorded.RecordedAt.After(t) {
+		if err != nil || recorded.RecordedAt.After(t) || !through.IsZero() && recorded.Position.After(through) {
 			return state, err
 		}
 		if err := r.foldOne(&state, stream, recorded, nil); err != nil {

@@ -10,10 +10,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 )
 
-// AtPosition loads the state that the events at or before position p of the log give. With the position of its event, a
-// projection's handler gets the same state whenever it runs, also in a rebuild:
-//
-//	customer, err := customers.Load(ctx, e.Payload.Customer, aggregate.AtPosition(e.Position))
+// AtPosition loads the state that the events at or before position p of the log give. A projection's handler needs no
+// option for that: its loads end at the position of its event, so it gets the same state whenever it runs.
 //
 // Before its first event, an aggregate does not exist. Erasures and deletions also apply to the past, so a handler must
 // expect [eventstore.ErrStreamDeleted]. p must come from the repository's own store.
@@ -48,17 +46,6 @@ const (
 )
 
 var errPastLost = fmt.Errorf("%w: events were lost during the load: load the aggregate again", eventstore.ErrBusy)
-
-// readsPresent reports whether a handler's load can include events that follow the handler's own.
-func (c loadConfig) readsPresent(event copies.Handling) bool {
-	switch {
-	case c.position != nil:
-		return c.position.After(event.Position)
-	case c.asOf != nil: // later events can have the same time
-		return !c.asOf.Before(event.RecordedAt)
-	}
-	return c.at == nil
-}
 
 // checkPosition returns nil if no more events can appear at or before the load's position.
 func (r *repository) checkPosition(ctx context.Context, config loadConfig) error {

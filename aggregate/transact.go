@@ -130,6 +130,7 @@ func (c *command) transact(ctx context.Context) (_ Receipt, err error) {
 		return Receipt{}, wrapStoreError(c.operation, err)
 	}
 	handler := copies.From(ctx)
+	defer copies.Decide(ctx)()
 	ctx = copies.Without(ctx)
 	c.requireVersion(ctx)
 	c.uses = new(cacheUses)
@@ -141,20 +142,7 @@ func (c *command) transact(ctx context.Context) (_ Receipt, err error) {
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)
 	if handler != nil && c.work != nil && !c.work.hasEvents() { // the handler may have used it to read
-		c.work.noteReads(handler)
+		handler.NoteUntraced()
 	}
 	return receipt, err
-}
-
-// noteReads tells the projection of a handler what w has read.
-func (w *Work) noteReads(handler copies.Recorder) {
-	handler.NoteUntraced()
-	for _, m := range w.order {
-		if m.isTouched() {
-			handler.NotePresent(m.source().stream.Category)
-		}
-	}
-	for _, c := range w.conditions {
-		handler.NoteBoundary(c.Name)
-	}
 }

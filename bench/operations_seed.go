@@ -37,7 +37,7 @@ func tripApp(e *env, schema string) *daybook.App {
 	view := totals
 	view.StoreSchema, view.Schema = schema, schema+"_views"
 	app.Project(view, projection.Projection{
-		Name: "failing", Version: 1, Events: tripEvents, StoreSchema: schema,
+		Name: "failing", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: tripEvents, StoreSchema: schema,
 		Handlers: []projection.Handler{projection.Handle(func(context.Context, pgx.Tx, projection.Event[booked]) error { return errors.New("no fare") })},
 	})
 	app.Schedule(schedule.Job{Name: "report", Cron: "* * * * * *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})

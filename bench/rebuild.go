@@ -126,7 +126,7 @@ func (r rebuilds) view(name string, version, keys int) projection.Definition {
 func (r rebuilds) handler(name string, keys int) projection.Definition {
 	upsert := "INSERT INTO " + name + " AS r VALUES ($1, $2) ON CONFLICT (account) DO UPDATE SET cents = r.cents + excluded.cents"
 	return projection.Projection{
-		Name: name, Version: 1, Events: r.catalog, Tables: []string{name},
+		Name: name, Version: 1, Effects: projection.FromBeginning, Events: r.catalog, Tables: []string{name},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, `CREATE TABLE `+name+` (account text COLLATE "C" PRIMARY KEY, cents bigint NOT NULL) WITH (fillfactor = 80)`)
 			return err

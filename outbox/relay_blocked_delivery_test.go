@@ -83,7 +83,7 @@ func TestRejectedMessageBlocksOnlyItsKey(t *testing.T) {
 		return n
 	}
 	numbers := projection.Projection{
-		Name: "numbers", Version: 1, Events: catalog,
+		Name: "numbers", Version: 1, ForeignTables: true, Events: catalog,
 		Handlers: []projection.Handler{projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[touched]) error {
 			note(applied, e.Stream, e.Payload.N)
 			return nil

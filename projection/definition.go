@@ -188,12 +188,12 @@ func (x *extended) define() (*definition, error) {
 		return nil, err
 	}
 	s := x.spec
+	declared := declarations{lacksLateRule: s.LacksLateRule, mayEmit: s.MayEmit, effects: Start(s.Effects)}
 	d := &definition{
 		ref: x.ConsumerRef(), types: s.Types, fingerprint: versions.Handlers, setup: s.Setup, segments: 1, manual: s.ManualSwitch,
-		tables: s.Tables, shape: s.Shape, ordered: true, subject: s.Subject, panics: new(panicLog),
-		declarations: declarations{lacksLateRule: s.LacksLateRule},
+		tables: s.Tables, shape: s.Shape, ordered: true, subject: s.Subject, panics: new(panicLog), declarations: declared,
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier {
-			return s.Bind(b.Storage(), b.Role == versions.Active, background)
+			return s.Bind(b.Storage(), b.Role == versions.Active, declared.effectsAfter(b), background)
 		},
 	}
 	if s.Bulk != nil {

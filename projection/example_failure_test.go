@@ -31,7 +31,7 @@ var (
 // picking returns a projection that lists the articles to pick. It fails on "quince" until known is true.
 func picking(known *atomic.Bool) projection.Projection {
 	return projection.Projection{
-		Name: "picking", Version: 1, Events: orderEvents,
+		Name: "picking", Version: 1, ForeignTables: true, Events: orderEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE picks (n bigint GENERATED ALWAYS AS IDENTITY, pick text)")
 			return err

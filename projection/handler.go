@@ -8,7 +8,9 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"sync/atomic"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -40,10 +42,19 @@ type Projection struct {
 	// Tables names the tables that each version gets its own copy of, so that it can be built beside the active
 	// version. Setup and the handlers refer to them without a schema name. They are stored in the schema
 	// <Name>_v<Version>. Readers use the SQL views readmodels.<table>, which show the active version.
-	//
-	// Without Tables, the Setup of a new version must create new tables or clear the old ones. Otherwise that version
-	// stops instead of counting events twice.
 	Tables []string
+	// ForeignTables must be set if Tables is empty. It declares that the handlers write only tables that you clean
+	// yourself, or none. Such a projection cannot be rebuilt, so it keeps the rows of a deleted stream. The Setup of a new
+	// version must create new tables or clear the old ones. Otherwise that version stops instead of counting events twice.
+	ForeignTables bool
+	// Loads says which state of a stream the handlers read. The default is [AtEvent]. Inline handlers read the present.
+	Loads LoadTime
+	// Reads names the other projections that the handlers read. Those may be ahead or behind, so a row that depends on them
+	// can change in a rebuild. A read of any other stops the projection, unless both are inline.
+	Reads []string
+	// Effects says whether the events that precede the projection's installation have effects. App.Migrate requires it of
+	// a new projection if there are such events.
+	Effects Start
 	// Setup creates the tables. [Install] runs it in the transaction that registers this version, after creating the
 	// schema readmodels. With Tables it also runs for each rebuild.
 	Setup func(ctx context.Context, tx pgx.Tx) error
@@ -100,7 +111,7 @@ func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 // Replaying reports whether the handler that received ctx runs for an inactive version, which is being built or is
 // retained for rollback. The active version has then already processed the event. A projection's first version is
 // active from the start. Replaying also reports true for an imported or moved event, which has had its effects in
-// another store; see [eventstore.FlagMoved].
+// another store, and for an event that precedes a projection with [FromNow].
 //
 // During a replay, calls that use ctx to enqueue messages, send commands or append events succeed without doing
 // anything. Their results have no token or version, so do not derive rows from them. Use Replaying to skip any other
@@ -111,14 +122,13 @@ func Replaying(ctx context.Context) bool { return replay.Active(ctx) }
 // events share one round trip. Queued statements run in order, and before any later use of the transaction. If a
 // statement fails, the event that queued it fails.
 //
-// The arguments are encoded later, so do not modify the data they point to. Queue panics unless ctx is a handler's
-// context.
+// Queue copies its arguments, so the handler may reuse a map or a buffer. It panics unless ctx is a handler's context.
 func Queue(ctx context.Context, sql string, args ...any) {
 	s := handlertx.From(ctx)
 	if s == nil {
 		panic("projection: Queue called outside a handler: pass the context that the handler received")
 	}
-	s.Queue(sql, slices.Clone(args))
+	s.QueueCopies(sql, args)
 }
 
 // ConsumerRef implements [Named].
@@ -131,9 +141,11 @@ func (p Projection) IsInline() bool { return p.Inline }
 func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
 
 func (p Projection) define() (*definition, error) {
-	errs := []error{checkName(p.Name, p.Version), p.checkTables()}
+	declared, err := p.declare()
+	errs := []error{checkName(p.Name, p.Version), p.checkTables(), err}
 	h := &handlers{name: p.Name, store: p.ConsumerRef().Store, inline: p.Inline, tables: p.Tables, byType: map[reflect.Type][]Handler{}}
-	h.reads = &handlertx.Reads{Ref: registry.Ref(p.ConsumerRef()), Inline: p.Inline, Tables: len(p.Tables) > 0}
+	h.reads = &handlertx.Reads{Ref: registry.Ref(p.ConsumerRef()), Inline: p.Inline, Tables: len(p.Tables) > 0, Declared: p.Reads}
+	h.declarations, h.epoch = declared, new(atomic.Pointer[uuid.UUID])
 	for i, handler := range p.Handlers {
 		if handler.run == nil {
 			errs = append(errs, fmt.Errorf("field Handlers[%d]: is zero: make it with Handle", i))
@@ -141,7 +153,6 @@ func (p Projection) define() (*definition, error) {
 		}
 		h.byType[handler.event] = append(h.byType[handler.event], handler)
 	}
-	var err error
 	h.decoder, err = newDecoder(p.Events, h.byType, "Handlers")
 	if err := errors.Join(append(errs, err)...); err != nil {
 		return nil, err
@@ -152,7 +163,7 @@ func (p Projection) define() (*definition, error) {
 	return &definition{
 		ref: p.ConsumerRef(), inline: p.Inline, types: h.names, handled: h.handled, fingerprint: versions.Handlers, applier: h, setup: p.Setup,
 		segments: p.Segments, fromLog: p.FromLog, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind, onForget: p.OnForget,
-		panics: new(panicLog),
+		panics: new(panicLog), declarations: declared,
 	}, nil
 }
 
@@ -168,6 +179,10 @@ type handlers struct {
 	replaying bool
 	guard     *handlertx.Guard // nil until bound
 	reads     *handlertx.Reads
+
+	declarations
+	history int64                      // see declarations.effectsAfter
+	epoch   *atomic.Pointer[uuid.UUID] // of the store; see handlerPlan.Load
 }
 
 // bind returns the applier of one build. An inactive build never overtakes the active one, so the active version has
@@ -175,6 +190,7 @@ type handlers struct {
 func (h *handlers) bind(b versions.Build, background *pgxpool.Pool) consumer.Applier {
 	bound := *h
 	bound.replaying, bound.guard = b.Role != versions.Active, &handlertx.Guard{Build: b, Pool: background}
+	bound.history, bound.epoch = h.effectsAfter(b), new(atomic.Pointer[uuid.UUID])
 	if h.schema != "" {
 		bound.schema = b.Storage()
 	}
@@ -185,6 +201,7 @@ func (h *handlers) bind(b versions.Build, background *pgxpool.Pool) consumer.App
 func (h *handlers) Relaxed() bool { return false }
 
 func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+	events = replay.Through(events, h.history)
 	p := &handlerPlan{h: h, events: events, parts: make([]decoded, 0, len(events))}
 	for i := range events {
 		var err error
@@ -202,8 +219,6 @@ type handlerPlan struct {
 	events []eventstore.RecordedEvent
 	parts  []decoded
 }
-
-func (p *handlerPlan) Load(*pgx.Batch) {}
 
 func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err error) {
 	if p.h.replaying {
@@ -233,10 +248,7 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	own := callertx.FromPgx(guarded)
 	for i, part := range p.parts {
 		session.Event, session.Moved = part.index, tenancy.Moved(&part.event.EventData)
-		session.Handle(part.event, p.h.inline)
-		if p.h.guard != nil && p.h.guard.Build.Segments > 1 {
-			session.WatchLookups(part.event)
-		}
+		session.Handle(part.event, p.h.inline, p.h.past())
 		session.Confine(handlertx.Scope{Tenant: tenancy.Of(&part.event.EventData), Tables: tables})
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
 		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); session.Moved {

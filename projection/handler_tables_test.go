@@ -22,7 +22,7 @@ const (
 
 // revenueBy returns a projection that executes the SQL in write with the stream ID and amount of each event.
 func revenueBy(version int, setup, write string, tables ...string) Projection {
-	p := Projection{Name: "revenue", Version: version, Events: testEvents, Tables: tables, Handlers: []Handler{
+	p := Projection{Name: "revenue", Version: version, ForeignTables: true, Events: testEvents, Tables: tables, Handlers: []Handler{
 		Handle(func(ctx context.Context, tx pgx.Tx, e Event[added]) error {
 			_, err := tx.Exec(ctx, write, e.Stream.ID, e.Payload.N)
 			return err

@@ -194,8 +194,9 @@ func TestDefinitionsAreChecked(t *testing.T) {
 		"Folds[0]: is zero":         {View[string, count]{Name: "a", Version: 1, Events: testEvents, Folds: []Fold[string, count]{{}}}},
 		"projection.unknown is not": {View[string, count]{Name: "a", Version: 1, Events: testEvents, Folds: []Fold[string, count]{On(ByStream, func(c count, _ Event[unknown]) count { return c })}}},
 		"is a pointer":              {View[string, *count]{Name: "a", Version: 1, Events: testEvents, Folds: []Fold[string, *count]{On(ByStream, func(c *count, _ Event[added]) *count { return c })}}},
-		"Handlers: is empty":        {Projection{Name: "a", Version: 1, Events: testEvents}},
-		"Handlers[0]: is zero":      {Projection{Name: "a", Version: 1, Events: testEvents, Handlers: []Handler{{}}}},
+		"ForeignTables: true":       {Projection{Name: "a", Version: 1, Events: testEvents}},
+		"Handlers: is empty":        {Projection{Name: "a", Version: 1, ForeignTables: true, Events: testEvents}},
+		"Handlers[0]: is zero":      {Projection{Name: "a", Version: 1, ForeignTables: true, Events: testEvents, Handlers: []Handler{{}}}},
 		"the name is taken":         {ok, ok},
 		"one store at a time":       {ok, View[string, count]{Name: "b", Version: 1, Events: testEvents, Folds: []Fold[string, count]{fold}, StoreSchema: "x"}},
 		"argument 1 is nil":         {nil},
@@ -244,7 +245,7 @@ func TestInstallCreatesSchemaBeforeSetup(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	p := Projection{
-		Name: "first_of_all", Version: 1, Events: testEvents,
+		Name: "first_of_all", Version: 1, ForeignTables: true, Events: testEvents,
 		Handlers: []Handler{Handle(func(context.Context, pgx.Tx, Event[added]) error { return nil })},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE readmodels.first_of_all (n bigint)")

@@ -50,7 +50,7 @@ func TestViewFollowsTheLog(t *testing.T) {
 // functions in also.
 func loggingProjection(name string, also ...func(context.Context, pgx.Tx, Event[added]) error) Projection {
 	return Projection{
-		Name: name, Version: 1, Events: testEvents,
+		Name: name, Version: 1, ForeignTables: true, Events: testEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (n bigint GENERATED ALWAYS AS IDENTITY, position bigint, value bigint)", name))
 			return err

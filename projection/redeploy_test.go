@@ -87,7 +87,7 @@ func TestNewInlineHandlerLogsOneWarning(t *testing.T) {
 	var out strings.Builder
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&out)
-	p := Projection{Name: "growing", Version: 1, Events: testEvents, Inline: true, Handlers: tallyHandlers(1).Handlers}
+	p := Projection{Name: "growing", Version: 1, ForeignTables: true, Events: testEvents, Inline: true, Handlers: tallyHandlers(1).Handlers}
 	w := newFixture(t, p)
 	p.Handlers = append(p.Handlers, Handle(func(context.Context, pgx.Tx, Event[removed]) error { return nil }))
 	w.install(p)

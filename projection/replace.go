@@ -28,9 +28,6 @@ import (
 func (d *definition) replace(ctx context.Context, pool *pgxpool.Pool, safeHead int64) (kept string, err error) {
 	err = versions.Transact(ctx, pool, d.ref.Store, d.ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
 		kept = ""
-		if err := versions.ClearPresent(ctx, tx, d.ref.Store, d.ref.Name); err != nil {
-			return err
-		}
 		if !versions.Replaceable(d.declared()) || !versions.Replaceable(builds...) {
 			kept = "a version of it declares no Tables"
 			return versions.Reinstate(ctx, tx, builds)

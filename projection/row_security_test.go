@@ -216,7 +216,7 @@ func TestPoliciesFollowATableThatBecomesAnSQLView(t *testing.T) {
 	d := ownTally(t)
 	a := newAnalyst(d.owner)
 	d.activate(Projection{
-		Name: "tally", Version: 1, Events: testEvents,
+		Name: "tally", Version: 1, ForeignTables: true, Events: testEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE readmodels.tally (key text, sum bigint);"+strings.ReplaceAll(onlyB, "tally", "readmodels.tally"))
 			return err

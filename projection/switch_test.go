@@ -176,7 +176,7 @@ func TestSwitchBackToAHandlerThatWritesNoTables(t *testing.T) {
 	w := newFixture(t)
 	d := deployment{fixture: w, owner: w}
 	for _, version := range []int{1, 2, 1} {
-		p := Projection{Name: "tally", Version: version, Events: testEvents, Handlers: []Handler{
+		p := Projection{Name: "tally", Version: version, ForeignTables: true, Events: testEvents, Handlers: []Handler{
 			Handle(func(context.Context, pgx.Tx, Event[added]) error { return nil }),
 		}}
 		stop := d.deploy(p)

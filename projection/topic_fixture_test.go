@@ -156,7 +156,7 @@ func (w *topicFixture) awaitStopReason(r *Runner) string {
 // strictProjection returns a handler projection whose tables reject duplicates and reveal lost or reordered events.
 func strictProjection(name string) Projection {
 	return Projection{
-		Name: name, Version: 1, Events: testEvents,
+		Name: name, Version: 1, ForeignTables: true, Events: testEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, fmt.Sprintf(`
 CREATE TABLE IF NOT EXISTS %[1]s (n bigint GENERATED ALWAYS AS IDENTITY, position bigint UNIQUE, stream text, version bigint, value bigint);

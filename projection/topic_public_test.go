@@ -31,7 +31,7 @@ func publicProjection(name string) Projection {
 		return err
 	}
 	return Projection{
-		Name: name, Version: 1, Events: publicEvents,
+		Name: name, Version: 1, ForeignTables: true, Events: publicEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, fmt.Sprintf("CREATE TABLE %s (n bigint GENERATED ALWAYS AS IDENTITY, position bigint UNIQUE, text text)", name))
 			return err

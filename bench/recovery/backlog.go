@@ -33,7 +33,7 @@ var events = eventstore.NewCatalog(eventstore.TypeOf[entered]("journal.entered")
 const delaySQL = `SELECT set_config('bench.delayed', 'yes', true), pg_sleep(0.3) WHERE current_setting('bench.delayed', true) IS DISTINCT FROM 'yes'`
 
 var journal = projection.Projection{
-	Name: "journal", Version: 1, Events: events, Tables: []string{"journal"},
+	Name: "journal", Version: 1, Effects: projection.FromBeginning, Events: events, Tables: []string{"journal"},
 	Setup: func(ctx context.Context, tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, `CREATE TABLE journal (position bigint PRIMARY KEY, tenant text NOT NULL)`)
 		return err

@@ -35,7 +35,7 @@ var (
 // ordersProjection records the events that it applies, in order. It fails on the events listed in readmodels.failing.
 func ordersProjection() projection.Projection {
 	return projection.Projection{
-		Name: "orders", Version: 1, Events: orderEvents,
+		Name: "orders", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: orderEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, `CREATE TABLE readmodels.noted (n bigserial PRIMARY KEY, stream text, version bigint);
 				CREATE TABLE readmodels.failing (stream text, version bigint)`)

@@ -50,7 +50,7 @@ func newFullApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config) *daybook.A
 		return v
 	}
 	app.Project(view("status", 1, false), view("status", 2, false), view("at_once", 1, true), projection.Projection{
-		Name: "lines", Version: 1, Events: apptest.Events, StoreSchema: cfg.Schema, Tables: []string{"lines"},
+		Name: "lines", Version: 1, Effects: projection.FromBeginning, Events: apptest.Events, StoreSchema: cfg.Schema, Tables: []string{"lines"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, `
 CREATE TABLE lines (n serial PRIMARY KEY, tenant text, id text UNIQUE, cents bigint CHECK (cents > 0));

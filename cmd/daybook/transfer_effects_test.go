@@ -33,7 +33,7 @@ func mailer(name string, inline bool, broken *atomic.Bool) projection.Projection
 		projection.Queue(ctx, `INSERT INTO public.seen VALUES ($1, $2, $3)`, name, e.Stream.ID, projection.Replaying(ctx))
 		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: name, Key: e.Stream.ID, Type: "mail"})
 	}
-	return projection.Projection{Name: name, Version: 1, Inline: inline, Events: apptest.Events, Handlers: []projection.Handler{projection.Handle(handle)}}
+	return projection.Projection{Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Inline: inline, Events: apptest.Events, Handlers: []projection.Handler{projection.Handle(handle)}}
 }
 
 func placed(id string) string {
@@ -91,7 +91,7 @@ func TestImportRepeatsNoEffect(t *testing.T) {
 	s.wantColumn(`SELECT aggregate_id FROM readmodels.events WHERE type = 'order.placed' ORDER BY 1`, "asked", "before", "between", "copy", "live1", "live2", "redriven")
 
 	// A new version replays everything. Once it is active, it still tells imported events from new ones.
-	next := projection.Projection{Name: "mails", Version: 2, Events: apptest.Events, Handlers: []projection.Handler{
+	next := projection.Projection{Name: "mails", Version: 2, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 		projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
 			return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mails", Key: e.Stream.ID, Type: "mail"})
 		}),

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/command/chain"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
@@ -214,6 +215,7 @@ func (s *Store) runHooks(ctx context.Context, tx pgx.Tx, p *plan) error {
 // callHooks passes events to the hooks, and then to the inline projections.
 func (s *Store) callHooks(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 	ctx = readtoken.Without(ctx)
+	defer copies.Decide(ctx)()
 	for _, hook := range s.cfg.Hooks {
 		if err := hook(ctx, tx, events); err != nil {
 			return err

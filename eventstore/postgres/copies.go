@@ -14,22 +14,27 @@ import (
 // The functions in this file tell a projection what its handler reads from the store; see package copies. They do
 // nothing outside a handler. The store's own reads do not pass through them, nor do those that a command prefetches.
 
-func noteEvents(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, error]) iter.Seq2[eventstore.RecordedEvent, error] {
+// noteEvents also ends events, which are in the order of the log, at the handler's own if it reads as of that.
+func (s *Store) noteEvents(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, error]) iter.Seq2[eventstore.RecordedEvent, error] {
 	handler := copies.From(ctx)
 	if handler == nil {
 		return events
 	}
+	handled := handler.Handling()
+	atEvent := handled.AtEvent()
+	if err := handled.CheckStore(s.epoch); err != nil {
+		return failedRead(err)
+	}
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		handled := handler.Handling().Position
 		for e, err := range events {
+			if err == nil && atEvent && e.Position.After(handled.Position) {
+				return
+			}
 			if err == nil {
 				handler.NoteStream(e.Stream.Category, personal.IsEnvelope(e.Data))
 			}
 			if !yield(e, err) {
 				return
-			}
-			if e.Position.After(handled) { // a handler that reads only the past stops at this event
-				handler.NotePresent(e.Stream.Category)
 			}
 		}
 	}

@@ -170,7 +170,7 @@ func TestOnlyTheAppendsOfAnInlineHandlerCommitAlone(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	var actor string
-	g := openInline(t, pool, books, projection.Projection{Name: "audit", Version: 1, Inline: true, Events: bookEvents, Handlers: []projection.Handler{
+	g := openInline(t, pool, books, projection.Projection{Name: "audit", Version: 1, ForeignTables: true, Inline: true, Events: bookEvents, Handlers: []projection.Handler{
 		projection.Handle(func(ctx context.Context, _ pgx.Tx, _ projection.Event[booked]) error {
 			actor, _ = ctx.Value(&actor).(string)
 			return nil

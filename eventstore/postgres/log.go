@@ -130,7 +130,7 @@ func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f events
 	if s.tenantOf(ctx) != "" {
 		return s.ReadTenant(ctx, after, f)
 	}
-	return noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
+	return s.noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		if err := f.Validate(); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
 			return

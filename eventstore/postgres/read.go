@@ -33,7 +33,7 @@ func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r ev
 	if fetched.Events != nil {
 		return fetched.Events
 	}
-	return covered.Stream(ctx, s.epoch, noteEvents(ctx, s.readFrom(ctx, s.source(ctx), stream, r, s)))
+	return covered.Stream(ctx, s.epoch, s.noteEvents(ctx, s.readFrom(ctx, s.source(ctx), stream, r, s)))
 }
 
 // ReadStream reads one stream in the transaction, including its uncommitted appends.
@@ -41,7 +41,7 @@ func (t *TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r 
 	if err := cmp.Or(t.abortCause(), t.store.checkStream(ctx, stream)); err != nil {
 		return failedRead(err)
 	}
-	return covered.Stream(ctx, t.store.epoch, noteEvents(ctx, t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, t)))
+	return covered.Stream(ctx, t.store.epoch, t.store.noteEvents(ctx, t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, t)))
 }
 
 func failedRead(err error) iter.Seq2[eventstore.RecordedEvent, error] {

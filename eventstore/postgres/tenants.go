@@ -41,7 +41,7 @@ func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eve
 		return pgsql.SendBetween(ctx, s.pool, "SELECT "+pgsql.IndexScansSQL+", "+pgsql.CustomPlansSQL, b)
 	})
 	log := eventlog.Reader{DB: planned, Schema: s.cfg.Schema}
-	return noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
+	return s.noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		tenant, err := s.Tenant(ctx)
 		if err := cmp.Or(err, f.Validate()); err != nil {
 			yield(eventstore.RecordedEvent{}, err)

@@ -48,7 +48,7 @@ var errTaxRate = errors.New("no tax rate is configured for this invoice")
 func invoices(schema string) projection.Projection {
 	table := pgx.Identifier{viewSchema(schema), "invoices"}.Sanitize()
 	return projection.Projection{
-		Name: "invoices", Version: 1, Events: order.Events, StoreSchema: schema,
+		Name: "invoices", Version: 1, ForeignTables: true, Events: order.Events, StoreSchema: schema,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE "+table+" (number text PRIMARY KEY, order_id text NOT NULL)")
 			return err

@@ -262,7 +262,7 @@ func TestLaterReleaseNeedsNoTable(t *testing.T) {
 	defer app.Close()
 	daybook.Command(app, "customer.add-credit", daybook.Aggregate(app, CustomerType), AddCredit.Decide)
 	app.Project(Customers, projection.Projection{
-		Name: oldTable.Name, Version: 2, Events: Events,
+		Name: oldTable.Name, Version: 2, ForeignTables: true, Events: Events,
 		Handlers: []projection.Handler{projection.Handle(func(context.Context, pgx.Tx, projection.Event[CreditAdded]) error { return nil })},
 	})
 	exampletest.Check(t, app.Migrate(t.Context()))

@@ -122,7 +122,7 @@ func (s *shop) writeBoth(ctx context.Context, tx *sql.Tx, id string, c change) e
 
 // oldTable keeps the table current from the events. It is inline, so the table is never behind.
 var oldTable = projection.Projection{
-	Name: "old_table", Version: 1, Events: Events, Inline: true,
+	Name: "old_table", Version: 1, ForeignTables: true, Events: Events, Inline: true,
 	Handlers: []projection.Handler{
 		follow(func(e SignedUp) change { return SignUp(e) }),
 		follow(func(e EmailChanged) change { return ChangeEmail(e) }),

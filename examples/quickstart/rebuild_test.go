@@ -57,7 +57,7 @@ func TestRebuildBesideTheOldVersion(t *testing.T) {
 func TestHandlerProjection(t *testing.T) {
 	t.Parallel()
 	deposits := projection.Projection{
-		Name: "deposits", Version: 1, Events: Events,
+		Name: "deposits", Version: 1, ForeignTables: true, Events: Events,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE readmodels.deposits_v1 (account text, cents bigint)")
 			return err

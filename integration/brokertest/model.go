@@ -37,7 +37,7 @@ func (m model) sql(text string) string { return strings.ReplaceAll(text, "{model
 
 func (m model) projection() projection.Projection {
 	return projection.Projection{
-		Name: m.name, Version: 1, Events: catalog,
+		Name: m.name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: catalog,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, m.sql(setupSQL))
 			return err

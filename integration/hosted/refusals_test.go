@@ -22,7 +22,7 @@ var diagnostics = strings.Fields(`pg_stat_activity pg_stat_get_activity pg_block
 	pg_stat_get_live_tuples pg_stat_get_last_analyze_time pg_stat_get_xact_tuples_inserted pg_stat_get_xact_tuples_updated pg_stat_get_xact_tuples_deleted`)
 
 func receipts(version int, setup string) projection.Projection {
-	return projection.Projection{Name: "receipts", Version: version, Events: apptest.Events,
+	return projection.Projection{Name: "receipts", Version: version, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, setup)
 			return err

@@ -178,7 +178,7 @@ func runVersion[T comparable](t *testing.T, pool *pgxpool.Pool, version int, col
 		projection.On(projection.ByStream, func(row, projection.Event[deposited]) row { return row{value} }),
 	}}
 	entries := projection.Projection{
-		Name: "entries", Version: version, Events: events, Tables: []string{"entries"},
+		Name: "entries", Version: version, Effects: projection.FromBeginning, Events: events, Tables: []string{"entries"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE entries (value "+columnType+")")
 			return err

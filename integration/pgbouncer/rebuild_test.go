@@ -29,7 +29,7 @@ func scaledView(name string, version int, inline bool) projection.View[string, t
 
 func scaledEntries(version int) projection.Projection {
 	return projection.Projection{
-		Name: "entries", Version: version, Events: events, Tables: []string{"entries"},
+		Name: "entries", Version: version, Effects: projection.FromBeginning, Events: events, Tables: []string{"entries"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE entries (cents bigint)")
 			return err

@@ -161,7 +161,7 @@ type recorder func(ctx context.Context, tx pgx.Tx, stream eventstore.StreamID, v
 
 func testProjection(s service) {
 	testDeadLetters(s, "refund", func(record recorder) {
-		p := projection.Projection{Name: "refund", Version: 1, Events: events, Handlers: []projection.Handler{
+		p := projection.Projection{Name: "refund", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: events, Handlers: []projection.Handler{
 			projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[deposited]) error {
 				return record(ctx, tx, e.Stream, e.Version)
 			}),

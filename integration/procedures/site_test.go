@@ -148,7 +148,7 @@ func sales(version int) projection.Projection {
 CREATE POLICY known ON sales USING (json IS NULL)`
 	}
 	return projection.Projection{
-		Name: "sales", Version: version, Events: apptest.Events, Tables: []string{"sales"},
+		Name: "sales", Version: version, Effects: projection.FromBeginning, Events: apptest.Events, Tables: []string{"sales"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, setup)
 			return err

@@ -32,17 +32,6 @@ type App struct {
 	// Logger and Accept are those of the App's Config, for the findings of an API on its bus.
 	Logger *slog.Logger
 	Accept []string
-	// ReportPresent turns a handler's reads of the present into a finding. It may be nil.
-	ReportPresent func(context.Context, PresentReads)
-}
-
-// PresentReads has all that the handlers of a projection version have read of the present.
-type PresentReads struct {
-	Projection string
-	Version    int
-	Sources    []string
-	// MayWait is false if the handler's transaction must not wait for another connection.
-	MayWait bool
 }
 
 // registry holds the open Apps of the process. Writers replace the slice, so readers can use it without the lock.
@@ -146,12 +135,6 @@ func Owner(db any, schema string, locate func() string) *App {
 	}
 	_, database, _ := strings.Cut(store, `/"`)
 	return newest(apps, func(a *App) bool { return strings.HasSuffix(a.Store, `/"`+database) })
-}
-
-// Owners returns the [Owner] of a store, and the other open Apps on the same store.
-func Owners(schema, store string) []*App {
-	owner := Owner(nil, schema, func() string { return store })
-	return filter(openApps(), func(a *App) bool { return owner != nil && a.Store == owner.Store })
 }
 
 func newest(apps []*App, matches func(*App) bool) *App {

@@ -33,7 +33,7 @@ func Example() {
 		app := daybook.New(pool, daybook.Config{Projections: projection.Config{Attempts: 1}}) // no retries
 		defer app.Close()
 		orders := daybook.Aggregate(app, aggregate.Define("order", func(_, e Paid) Paid { return e }, shopEvents))
-		app.Project(projection.Projection{Name: "bookings", Version: 1, Events: shopEvents, Handlers: []projection.Handler{projection.Handle(book)}})
+		app.Project(projection.Projection{Name: "bookings", Version: 1, ForeignTables: true, Events: shopEvents, Handlers: []projection.Handler{projection.Handle(book)}})
 		if err := app.Migrate(ctx); err != nil {
 			return err
 		}

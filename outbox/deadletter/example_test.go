@@ -30,7 +30,7 @@ var (
 func withShop(f func(ctx context.Context, letters *deadletter.Letters, fix func()) error) {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 		var fixed atomic.Bool
-		bookings := projection.Projection{Name: "bookings", Version: 1, Events: shopEvents, Handlers: []projection.Handler{
+		bookings := projection.Projection{Name: "bookings", Version: 1, ForeignTables: true, Events: shopEvents, Handlers: []projection.Handler{
 			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[Paid]) error {
 				if e.Payload.Cents < 100 && !fixed.Load() {
 					return fmt.Errorf("book %s: %w", e.Stream, errAccount)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
@@ -33,6 +34,7 @@ type applier[S any] struct {
 	tenantSQL   *statements // replaces statements in a store with tenants
 	tenant      string      // the owner of all items, or empty
 	callsOnFire bool
+	history     int64 // the events up to this position count as moved
 	reads       *fireReads
 }
 
@@ -71,7 +73,7 @@ func (a *applier[S]) Relaxed() bool { return a.spec.OnFire == nil }
 
 // Plan implements [consumer.Applier].
 func (a *applier[S]) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	items, err := a.spec.decode(make([]item[S], 0, len(events)), events)
+	items, err := a.spec.decode(make([]item[S], 0, len(events)), replay.Through(events, a.history))
 	return &plan[S]{applier: a, items: items}, err
 }
 

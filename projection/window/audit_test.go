@@ -79,13 +79,14 @@ func TestEarlierWindowIsRebuiltOrFrozen(t *testing.T) {
 
 			w.start(projection.Config{}, view)
 			livetest.Until(t, w.pool, "no rebuild runs", "SELECT count(*) = 1 FROM daybook.projection_versions")
-			w.importClicks(clicksAt(3)...)
-			expect(t, "rows", rowsOf(w, view, w.append("a", click{Key: "other", Second: 20})), c.rows)
-			expect(t, "messages", w.messages("sales"), "0=1")
 			reading, err := overview.Read(w.ctx, w.pool, "")
 			livetest.Check(t, err)
 			warned := slices.ContainsFunc(reading.Attention(), func(p overview.Problem) bool { return p.Kind == overview.LateEvents })
 			expect(t, "warning of late events", warned, c.rule == window.Freeze)
+
+			w.importClicks(clicksAt(3)...)
+			expect(t, "rows", rowsOf(w, view, w.append("a", click{Key: "other", Second: 20})), c.rows)
+			expect(t, "messages", w.messages("sales"), "0=1")
 
 			cfg.Late = window.CountLate + window.Freeze - c.rule
 			_, refused := errors.AsType[*projection.ShapeError](projection.Install(w.ctx, w.pool, window.New(cfg)))

@@ -58,10 +58,10 @@ func New[S any](cfg Config[S]) *View[S] {
 	x := extension.Spec{
 		Name: cfg.Name, Version: cfg.Version, StoreSchema: cfg.StoreSchema, Events: cfg.Events, ManualSwitch: cfg.ManualSwitch,
 		Tables: []string{cfg.Name, cfg.Name + lateSuffix}, Setup: v.setup, Subject: v.subject, Err: errors.Join(configErr, rowsErr, lateErr),
-		LacksLateRule: cfg.Late == 0,
-		Bind: func(schema string, active bool, background *pgxpool.Pool) consumer.Applier {
+		LacksLateRule: cfg.Late == 0, MayEmit: cfg.OnFire != nil, Effects: int(cfg.Effects),
+		Bind: func(schema string, active bool, history int64, background *pgxpool.Pool) consumer.Applier {
 			bound := v.bind(schema, active)
-			bound.reads = newFireReads(registry.Ref(v.ConsumerRef()), background)
+			bound.history, bound.reads = history, newFireReads(registry.Ref(v.ConsumerRef()), background)
 			return bound
 		},
 	}

@@ -42,7 +42,6 @@ var scenarios = map[string]struct {
 	"brokers":       {testBrokers, []string{"broker settings"}},
 	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "security of tenants", "tables of tenants", "backup roles"}},
 	"erasures":      {testErasures, []string{"erasures", "remainders of erasures"}},
-	"reads":         {testPresentReads, []string{"reads of handlers"}},
 	"declarations":  {testDeclarations, []string{"declarations of projections"}},
 	"mirrors":       {testMirrors, []string{"mirrors"}},
 	"losses":        {testLosses, []string{"lost commits"}},

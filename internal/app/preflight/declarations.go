@@ -20,6 +20,14 @@ func checkDeclarations(ctx context.Context, in input, _ *outcome) error {
 	if err != nil {
 		return fmt.Errorf("list the installed projections: %w", err)
 	}
+	// A release may return although it has added reads of its own. An earlier schema, which cannot tell, has not seen it.
+	if started, _ := in.findingStore(in.Pool).HasStarted(ctx); started {
+		for _, all := range installed {
+			for i := range all {
+				all[i].Sources = nil
+			}
+		}
+	}
 	var open several
 	for _, s := range subjects {
 		asked, err := s.Ask(ctx, in.Pool, installed[s.Ref.Name])

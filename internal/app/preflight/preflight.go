@@ -71,7 +71,6 @@ type Checker struct {
 	incident      atomic.Bool             // the latest start-up checks have found one
 	unchecked     atomic.Pointer[[]check] // see uncheckedFindings
 	viewAudits    viewcheck.Audits
-	present       presentReads
 	migratedNames atomic.Pointer[comparedNames]
 	replayChecker atomic.Pointer[replaycheck.Checker]
 }
@@ -101,7 +100,6 @@ type input struct {
 	log        *findingLog
 	unchecked  *atomic.Pointer[[]check]
 	viewAudits *viewcheck.Audits
-	present    *presentReads
 	replays    *replaycheck.Checker
 }
 
@@ -112,7 +110,6 @@ func (c *Checker) input(target Target) input {
 		log:        &c.log,
 		unchecked:  &c.unchecked,
 		viewAudits: &c.viewAudits,
-		present:    &c.present,
 		replays:    c.ReplayChecker(),
 	}
 }

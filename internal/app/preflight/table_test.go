@@ -93,10 +93,10 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "merged keys", "meanings of sagas", "remainders of erasures", "declarations of projections", "new tags", "tenancy to rehearse", "source of keys",
 		"list start", "list queue")
 	_, err = c.Findings(ctx, f.Target)
-	want(err, "list start", "list queue", "list audit", "list reads", "list broker", "list unlisted")
+	want(err, "list start", "list queue", "list audit", "list broker", "list unlisted")
 	c.release.RunsMessaging = false
 	_, err = c.Findings(ctx, f.Target)
-	want(err, "list start", "list audit", "list reads", "list unlisted")
+	want(err, "list start", "list audit", "list unlisted")
 
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
@@ -104,7 +104,7 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 		ran = append(ran, name)
 		stop()
 	})
-	want(c.Watch(watching, f.Target, &service.Pool{Background: f.Pool}), "list audit", "list reads")
+	want(c.Watch(watching, f.Target, &service.Pool{Background: f.Pool}), "list audit")
 }
 
 func startUpRow(err error, found ...Finding) check {

@@ -367,14 +367,14 @@ func payrollsPerDay() projection.Definition {
 // payslips records the balance of each payee before a payroll, while the saga is already paying it.
 func (b *bank) payslips() projection.Definition {
 	return projection.Projection{
-		Name: "payslips", Version: 1, Events: payrollEvents, Tables: []string{"payslips"},
+		Name: "payslips", Version: 1, Events: payrollEvents, Tables: []string{"payslips"}, Loads: projection.AtEvent, Effects: projection.FromNow,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE payslips (cents bigint NOT NULL)")
 			return err
 		},
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[payroll]) error {
 			for _, payee := range e.Payload.Payees {
-				before, err := b.load(ctx, payee, aggregate.AtPosition(e.Position))
+				before, err := b.load(ctx, payee)
 				if err != nil {
 					return err
 				}

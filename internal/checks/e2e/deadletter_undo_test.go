@@ -26,7 +26,7 @@ func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 	t.Parallel()
 	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
 		apptest.RegisterOrders(app)
-		app.Project(projection.Projection{Name: "handler", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "handler", Version: 1, ForeignTables: true, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return errors.New("broken") }),
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Shipped]) error { return nil }),
 		}})

@@ -63,7 +63,6 @@ type noteApp struct {
 func (fx privacyFixture) newNoteApp(projections ...projection.Definition) noteApp {
 	app := daybook.New(fx.pool, daybook.Config{
 		Logger: slog.New(slog.NewTextHandler(fx.Output(), nil)), Projections: projection.Config{Attempts: 1},
-		Accept: []string{"handler-reads-current:joined", "handler-reads-current:loaded"}, // they make copies for a deletion to find
 	})
 	fx.Cleanup(app.Close)
 	notes := daybook.Aggregate(app, noteType, app.Snapshots(snapshot.Every(1)), aggregate.WithCache(1<<20))

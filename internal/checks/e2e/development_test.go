@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -90,16 +89,14 @@ func (w *workbench) want(sql, want string) {
 	}
 }
 
-// wantNoProblem requires that nothing needs attention, and that the findings have exactly the given IDs.
-func (w *workbench) wantNoProblem(ids ...string) {
+// wantNoProblem requires that nothing needs attention, and that there is no finding.
+func (w *workbench) wantNoProblem() {
 	w.t.Helper()
 	findings, err := w.app.Findings(w.t.Context())
 	livetest.Check(w.t, err)
 	reading, err := new(overview.Monitor).Read(w.t.Context(), w.pool, "daybook")
 	livetest.Check(w.t, err)
-	hasID := func(f daybook.Finding, id string) bool { return f.ID() == id }
-	unexpected := func(p overview.Problem) bool { return p.Kind != overview.Findings || len(ids) == 0 }
-	if !slices.EqualFunc(findings, ids, hasID) || slices.ContainsFunc(reading.AllAttention(), unexpected) {
+	if len(findings) > 0 || len(reading.AllAttention()) > 0 {
 		w.t.Errorf("the findings are %v, and the problems %v", findings, reading.AllAttention())
 	}
 }
@@ -197,7 +194,7 @@ GRANT SELECT ON readmodels.amounts_v1 TO PUBLIC`)
 func noticeHandlers(name, column, failing string) func(*daybook.App) {
 	return func(app *daybook.App) {
 		app.Project(projection.Projection{
-			Name: name, Version: 1, Events: apptest.Events, Tables: []string{"notices"},
+			Name: name, Version: 1, Effects: projection.FromBeginning, Events: apptest.Events, Tables: []string{"notices"}, Reads: []string{"amounts"},
 			Setup: func(ctx context.Context, tx pgx.Tx) error {
 				_, err := tx.Exec(ctx, "CREATE TABLE notices (id text PRIMARY KEY, "+column+" bigint)")
 				return err
@@ -252,12 +249,12 @@ func TestDevelopmentRepeatsNoEffect(t *testing.T) {
 	w.place("6")
 	w.want("SELECT id FROM readmodels.notices", "0 1 2 3 4 5 6")
 	w.want(paidOrders, "order-1 order-2 order-4 order-5 order-6")
-	w.wantNoProblem("handler-reads-current:renamed") // its handler reads a view
+	w.wantNoProblem()
 
 	t.Log("handlers that write to a table of the application are not run again")
 	livetest.Exec(t, w.pool, "CREATE TABLE shared (id text)")
 	sharing := projecting(projection.Projection{
-		Name: "sharing", Version: 1, Events: apptest.Events, Tables: []string{"unused"},
+		Name: "sharing", Version: 1, Effects: projection.FromBeginning, Events: apptest.Events, Tables: []string{"unused"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE unused ()")
 			return err
@@ -392,7 +389,7 @@ func TestDevelopmentRetiresWhatIsGone(t *testing.T) {
 		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 3 1 1 *", Missed: schedule.Once, Run: func(context.Context, schedule.Firing) error { return nil }})
 	}
 	unknownTables := projection.Projection{
-		Name: "undeclared", Version: 1, Events: apptest.Events,
+		Name: "undeclared", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events,
 		Handlers: []projection.Handler{projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return nil })},
 	}
 	inline := unknownTables

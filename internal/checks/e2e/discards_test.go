@@ -108,7 +108,7 @@ func (f *forum) register(app *daybook.App) {
 		f.more(app)
 	}
 	app.Project(f.view, projection.Projection{
-		Name: "remarks", Version: 1, Events: remarkEvents, Tables: []string{"remarks"},
+		Name: "remarks", Version: 1, Effects: projection.FromBeginning, Events: remarkEvents, Tables: []string{"remarks"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE remarks (tenant text, thread text, n bigint, text text)")
 			return err

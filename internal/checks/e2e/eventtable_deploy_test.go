@@ -289,7 +289,7 @@ func TestEventTableMayReplaceAHandlerProjection(t *testing.T) {
 	s := newTableSite(t)
 	old := &tableRelease{App: daybook.New(s.pool, s.cfg), t: t, events: eventstore.NewCatalog(weighedV1)}
 	registerThings(old.App, "thing", old.events)
-	old.Project(projection.Projection{Name: "by_hand", Version: 1, Events: old.events, Handlers: []projection.Handler{
+	old.Project(projection.Projection{Name: "by_hand", Version: 1, ForeignTables: true, Events: old.events, Handlers: []projection.Handler{
 		projection.Handle(func(context.Context, pgx.Tx, projection.Event[weighed]) error { return nil }),
 	}})
 	old.start().add("thing-1", weighed{2})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -48,7 +49,7 @@ func (fx privacyFixture) visit(app cardApp, people ...string) {
 // address, and can use the card's ID as $1.
 func visitLog(name string, declareTables bool, emailSQL string) projection.Projection {
 	p := projection.Projection{
-		Name: name, Version: 1, Events: visitEvents,
+		Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: visitEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE "+name+" (key text, email text)")
 			return err
@@ -61,12 +62,18 @@ func visitLog(name string, declareTables bool, emailSQL string) projection.Proje
 	if declareTables {
 		p.Tables = []string{name}
 	}
+	if source := projectionInSQL.FindStringSubmatch(emailSQL); source != nil {
+		p.Reads = source[1:]
+	}
 	return p
 }
 
+var projectionInSQL = regexp.MustCompile(`FROM \w+\.(\w+)`)
+
 // lookupLog is like visitLog, but looks up the address in Go, outside the projection's transaction.
-func lookupLog(name string, lookUpEmail func(ctx context.Context, card string) (string, error)) projection.Projection {
+func lookupLog(name string, lookUpEmail func(ctx context.Context, card string) (string, error), reads ...string) projection.Projection {
 	p := visitLog(name, true, "")
+	p.Reads = reads
 	p.Handlers[0] = projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[Visited]) error {
 		address, err := lookUpEmail(ctx, e.Payload.Card)
 		projection.Queue(ctx, "INSERT INTO "+name+" VALUES ($1, $2)", e.Payload.Card, address)
@@ -98,7 +105,7 @@ func TestForgetFollowsCopiesBetweenReadModels(t *testing.T) {
 		lookupLog("fetched", func(ctx context.Context, card string) (string, error) {
 			row, err := view.Get(ctx, fx.pool, card)
 			return row.Email, err
-		}),
+		}, view.Name),
 		lookupLog("loaded", func(ctx context.Context, card string) (string, error) {
 			loaded, err := app.cards.Load(ctx, card)
 			return loaded.State.Email, err

@@ -70,7 +70,7 @@ func foldCard(c Card, e projection.Event[Enrolled]) Card { return c.Evolve(e.Pay
 // mailingList returns a projection that copies email addresses to a table with the given name.
 func mailingList(name string, declareTables, withOnForget bool) projection.Projection {
 	p := projection.Projection{
-		Name: name, Version: 1, Events: cardEvents,
+		Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: cardEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE "+name+" (person text, email text)")
 			return err

@@ -33,7 +33,7 @@ var identityEvents = eventstore.NewCatalog(eventstore.TypeOf[identified]("identi
 // in the table.
 func identityProjection(name, columns string, write func(context.Context, pgx.Tx, identified) error) projection.Projection {
 	return projection.Projection{
-		Name: name, Version: 1, Events: identityEvents, Tables: []string{name},
+		Name: name, Version: 1, Effects: projection.FromBeginning, Events: identityEvents, Tables: []string{name},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE "+name+" (person text, "+columns+")")
 			return err

@@ -71,7 +71,7 @@ func TestHTTPStatusesOfARunningApp(t *testing.T) {
 			receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error { return orders.In(w, id).Decide(apptest.Pay{}.Decide) })
 			return bus.Reply{Token: receipt.Token}, err
 		})
-		app.Project(apptest.OrderStatus, projection.Projection{Name: "stock", Version: 1, Inline: true, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(apptest.OrderStatus, projection.Projection{Name: "stock", Version: 1, ForeignTables: true, Inline: true, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[apptest.Placed]) error {
 				return map[int64]error{13: fmt.Errorf("%w until May", errSoldOut), 14: errors.New("a bug")}[e.Payload.Cents]
 			}),

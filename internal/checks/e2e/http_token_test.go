@@ -58,7 +58,7 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 	t.Cleanup(app.Close)
 	orders := apptest.RegisterOrders(app)
 	app.Sagas(apptest.Checkout)
-	app.Project(view, inline, hourly, projection.Projection{Name: "lookup", Version: 1, Inline: true, Events: apptest.Events, Handlers: []projection.Handler{
+	app.Project(view, inline, hourly, projection.Projection{Name: "lookup", Version: 1, Reads: []string{view.Name}, ForeignTables: true, Inline: true, Events: apptest.Events, Handlers: []projection.Handler{
 		projection.Handle(func(ctx context.Context, tx pgx.Tx, _ projection.Event[apptest.Shipped]) error {
 			_, err := view.Count(ctx, tx, projection.Query{})
 			return err

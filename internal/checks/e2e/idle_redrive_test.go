@@ -24,7 +24,7 @@ func TestWaitIdleWaitsForPendingRedrive(t *testing.T) {
 	var fixed atomic.Bool
 	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
 		apptest.RegisterOrders(app)
-		app.Project(projection.Projection{Name: "handler", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "handler", Version: 1, ForeignTables: true, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error {
 				if !fixed.Load() {
 					return errors.New("broken")
@@ -65,7 +65,7 @@ func TestWaitIdleNamesAFailedHandler(t *testing.T) {
 	for _, onFailure := range []projection.OnFailure{projection.Park, projection.Stop} {
 		app := daybooktest.Start(t, daybook.Config{Projections: projection.Config{OnFailure: onFailure, Attempts: 2}}, func(app *daybook.App) {
 			apptest.RegisterOrders(app)
-			app.Project(projection.Projection{Name: "broken", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+			app.Project(projection.Projection{Name: "broken", Version: 1, ForeignTables: true, Events: apptest.Events, Handlers: []projection.Handler{
 				projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error {
 					return errors.New("no such currency")
 				}),

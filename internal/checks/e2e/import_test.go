@@ -153,7 +153,7 @@ func TestImportRepeatsNoEffectThroughABroker(t *testing.T) {
 	})
 	app := daybooktest.Start(t, daybook.Config{MaxConns: apptest.FewConns, Projections: projection.Config{Attempts: 1}}, func(app *daybook.App) {
 		apptest.WithSagas(delivery)(app)
-		app.Project(projection.Projection{Name: "mails", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{mail}})
+		app.Project(projection.Projection{Name: "mails", Version: 1, ForeignTables: true, Events: apptest.Events, Handlers: []projection.Handler{mail}})
 		app.Publish("orders", channel)
 		app.Subscribe(channel, outbox.SubscriptionConfig{Topic: "orders"})
 		app.Inbox(channel, inbox.Config{Name: "inbox", Topic: "orders"}, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {

@@ -36,7 +36,7 @@ func TestPanicOfAnInlineProjectionLogsItsStack(t *testing.T) {
 	app.Project(
 		projection.View[string, int]{Name: "counts", Version: 1, Inline: true, Events: apptest.Events,
 			Folds: []projection.Fold[string, int]{projection.On(projection.ByStream, panickingInlineFold)}},
-		projection.Projection{Name: "payments", Version: 1, Inline: true, Events: apptest.Events,
+		projection.Projection{Name: "payments", Version: 1, ForeignTables: true, Inline: true, Events: apptest.Events,
 			Handlers: []projection.Handler{projection.Handle(panickingInlineHandler)}})
 	livetest.Check(t, app.Migrate(t.Context()))
 	apptest.PlaceOrder(t, app, "good")

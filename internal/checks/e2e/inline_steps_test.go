@@ -58,7 +58,7 @@ func TestLocalStepsDoNotBypassInlineHandlers(t *testing.T) {
 	var handled atomic.Bool
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
 		apptest.RegisterShop(app)
-		app.Project(projection.Projection{Name: "shipments", Version: 1, Inline: true, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "shipments", Version: 1, ForeignTables: true, Inline: true, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Shipped]) error {
 				handled.Store(true)
 				return nil

@@ -102,7 +102,7 @@ func (k killer) project(app *daybook.App) {
 }
 
 func killerProjection(name string, handle func(order string) error) projection.Projection {
-	return projection.Projection{Name: name, Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+	return projection.Projection{Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 		projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[apptest.Placed]) error {
 			return handle(e.Stream.ID)
 		}),
@@ -168,7 +168,7 @@ var killerCases = map[string]killerCase{
 	"stopping projection": {die: exitProcess, onFailure: projection.Stop, register: func(app *daybook.App, k killer) { k.project(app) },
 		isolated: `SELECT state = 'stopped' AND reason ` + diedText + ` FROM daybook.consumers WHERE consumer = 'killer'`},
 	"queue of a blocked key": {die: exitProcess, register: func(app *daybook.App, k killer) {
-		app.Project(projection.Projection{Name: "killer", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "killer", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[apptest.Placed]) error {
 				if k.die == nil { // the first process blocks every key
 					return errors.New("not yet")

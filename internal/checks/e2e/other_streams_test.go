@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -17,8 +16,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/ops/findingstore"
-	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -58,7 +55,7 @@ func registerRegionalSales(app *daybook.App) {
 		},
 		Handlers: []projection.Handler{
 			projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[SaleMade]) error {
-				customer, err := customers.Load(ctx, e.Payload.Customer, aggregate.AtPosition(e.Position))
+				customer, err := customers.Load(ctx, e.Payload.Customer)
 				if err != nil && !errors.Is(err, eventstore.ErrStreamDeleted) { // a deleted customer has no region
 					return err
 				}
@@ -68,20 +65,6 @@ func registerRegionalSales(app *daybook.App) {
 		},
 	})
 	// endregion
-}
-
-// presentReaders returns the projections that have a stored finding about reads of the present, which is not accepted.
-func presentReaders(t *testing.T, pool *pgxpool.Pool) string {
-	list, err := findingstore.List(t.Context(), pool, "daybook")
-	livetest.Check(t, err)
-	var names []string
-	for _, f := range list {
-		if f.Code == "handler-reads-current" && !f.Accepted {
-			names = append(names, f.Subject)
-		}
-	}
-	slices.Sort(names)
-	return strings.Join(names, " ")
 }
 
 func TestAtPositionGivesTheSameRowsAfterMovesAndDeletions(t *testing.T) {
@@ -106,8 +89,8 @@ func TestAtPositionGivesTheSameRowsAfterMovesAndDeletions(t *testing.T) {
 		t.Helper()
 		livetest.Check(t, apptest.WaitIdle(t, shards.Apps()[shard]))
 		got := livetest.QueryValue[string](t, pools[shard], "SELECT string_agg(region, ',' ORDER BY id) FROM readmodels.sales WHERE tenant = $1", tenant)
-		if readers := presentReaders(t, pools[shard]); got != want || readers != "" {
-			t.Errorf("tenant %s on %s: got %q and findings of %q, want %q", tenant, shard, got, readers, want)
+		if got != want {
+			t.Errorf("tenant %s on %s: got %q, want %q", tenant, shard, got, want)
 		}
 	}
 	want("s1", "a", ",,a0,a1,a2,a3")
@@ -139,8 +122,8 @@ func TestAtPositionInAProjectionOnATopic(t *testing.T) {
 	}
 	const want = ",r0,r1,r2"
 	got := livetest.QueryValue[string](t, pool, "SELECT string_agg(region, ',' ORDER BY id) FROM readmodels.sales")
-	if readers := presentReaders(t, pool); got != want || readers != "" {
-		t.Errorf("got %q and findings of %q, want %q", got, readers, want)
+	if got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -201,115 +184,6 @@ func loadBuyer(app *daybook.App, options ...func(saleEvent) aggregate.LoadOption
 }
 
 func atSale(e saleEvent) aggregate.LoadOption { return aggregate.AtPosition(e.Position) }
-
-func queueOn[E any](statements ...string) func(context.Context, pgx.Tx, projection.Event[E]) error {
-	return func(ctx context.Context, _ pgx.Tx, _ projection.Event[E]) error {
-		for _, sql := range statements {
-			projection.Queue(ctx, sql)
-		}
-		return nil
-	}
-}
-
-func TestHandlersThatReadThePresentAreReported(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	ctx := t.Context()
-	pool := pgtest.New(t)
-	var log livetest.LogBuffer
-	app := daybook.New(pool, daybook.Config{
-		MaxConns: apptest.FewConns, Logger: log.Logger(), Accept: []string{"handler-reads-current:accepted"},
-	})
-	t.Cleanup(app.Close)
-	count := func(name string, inline bool) saleHandler {
-		view := projection.View[string, Buyer]{Name: name, Version: 1, Inline: inline, Events: buyerEvents, Folds: []projection.Fold[string, Buyer]{
-			projection.On(projection.ByStream, func(_ Buyer, e projection.Event[BuyerMoved]) Buyer { return Buyer(e.Payload) }),
-		}}
-		app.Project(view)
-		return func(ctx context.Context, _ pgx.Tx, _ saleEvent) error {
-			_, err := view.Count(ctx, pool, projection.Query{})
-			return err
-		}
-	}
-	readLagging := count("lagging", false)
-	readStream := func(stops bool) saleHandler {
-		return func(ctx context.Context, _ pgx.Tx, e saleEvent) error {
-			for read, err := range app.Store().ReadStream(ctx, buyerType.Stream("ann"), eventstore.Range{}) {
-				if err != nil || stops && read.Position.After(e.Position) {
-					return err
-				}
-			}
-			return nil
-		}
-	}
-	inline := func(p projection.Projection) projection.Projection {
-		p.Inline = true
-		return p
-	}
-	filled := func(segments int, p projection.Projection) projection.Projection {
-		p.Segments = segments
-		p.Handlers = append(p.Handlers, projection.Handle(queueOn[BuyerMoved]("INSERT INTO "+p.Name+" VALUES ('')")))
-		return p
-	}
-	undeclared := func(p projection.Projection) projection.Projection {
-		p.Tables = nil
-		return p
-	}
-	const want = "as_of by_pool by_sql inline_lagging load lookup stream undeclared"
-	app.Project(
-		onSale("as_of", loadBuyer(app, func(e saleEvent) aggregate.LoadOption { return aggregate.AsOf(e.RecordedAt) })),
-		onSale("by_pool", readLagging),
-		onSale("by_sql", queueOn[SaleMade]("SELECT FROM readmodels.lagging")),
-		inline(onSale("inline_lagging", readLagging)),
-		onSale("load", loadBuyer(app)),
-		filled(2, onSale("lookup", queueOn[SaleMade]("SELECT FROM lookup"))),
-		onSale("stream", readStream(false)),
-		filled(1, undeclared(onSale("undeclared", loadBuyer(app)))),
-
-		onSale("accepted", loadBuyer(app)),
-		onSale("at_position", loadBuyer(app, atSale)),
-		onSale("at_version", loadBuyer(app, func(saleEvent) aggregate.LoadOption { return aggregate.AtVersion(1) })),
-		undeclared(onSale("only_effects", loadBuyer(app))),
-		inline(onSale("inline_load", loadBuyer(app))),
-		inline(onSale("inline_in_step", count("in_step", true))),
-		filled(1, onSale("one_segment", queueOn[SaleMade]("SELECT FROM one_segment"))),
-		filled(2, onSale("own_rows", queueOn[SaleMade]("SELECT FROM own_rows", "INSERT INTO own_rows VALUES ('')"))),
-		onSale("past_stream", readStream(true)),
-		onSale("command", func(ctx context.Context, _ pgx.Tx, _ saleEvent) error { return recordVisit(ctx, app.Store(), "ann") }),
-	)
-	livetest.Check(t, app.Migrate(ctx))
-	livetest.Check(t, appendTo(ctx, app, buyerType, "ann", BuyerMoved{"north"}))
-	livetest.Check(t, appendTo(ctx, app, saleType, "1", SaleMade{"ann"}))
-	livetest.Check(t, appendTo(ctx, app, buyerType, "ann", BuyerMoved{"south"}))
-	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, app)))
-	stored := func() string { return presentReaders(t, pool) }
-	livetest.Eventually(t, "the findings are stored", func() bool { return stored() == want }, stored)
-	if n := strings.Count(log.String(), "handler-reads-current"); n != len(strings.Fields(want)) {
-		t.Errorf("%d findings are logged: %s", n, log.String())
-	}
-	status, err := new(overview.Monitor).Read(ctx, pool, "daybook")
-	if text := fmt.Sprint(status.Problems); err != nil || !strings.Contains(text, `read the current state of aggregate "customer"`) {
-		t.Errorf("the status has %s, %v", text, err)
-	}
-}
-
-func TestDevelopmentClearsAReadOfThePresent(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	w := newWorkbench(t)
-	restart := func(want string, options ...func(saleEvent) aggregate.LoadOption) {
-		app := w.restart(func(app *daybook.App) {
-			daybook.Aggregate(app, saleType)
-			app.Project(onSale("sales", loadBuyer(app, options...)))
-		})
-		livetest.Check(t, appendTo(t.Context(), app, saleType, "1", SaleMade{"ann"}))
-		livetest.Check(t, apptest.WaitIdle(t, app))
-		livetest.Eventually(t, "the findings are of "+want, func() bool { return presentReaders(t, w.pool) == want })
-	}
-	restart("sales")
-	restart("", atSale)
-	w.wantNoProblem()
-}
 
 func TestAtPositionIsRefusedInlineAndInAnInbox(t *testing.T) {
 	testscale.Long(t)

@@ -73,7 +73,7 @@ func TestOtherOutagesUseNoAttempts(t *testing.T) {
 func testOutageUsesNoAttempts(t *testing.T, code string) {
 	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
 		apptest.RegisterShop(app)
-		app.Project(projection.Projection{Name: "sender", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "sender", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[apptest.Placed]) error {
 				_, err := app.Send(ctx, "of-handler", apptest.Ship{}, bus.WithKey(e.Stream.ID))
 				return err

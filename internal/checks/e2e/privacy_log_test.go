@@ -29,7 +29,7 @@ func TestStopLogsNoErrorOfAPersonalEvent(t *testing.T) {
 		Projections: projection.Config{OnFailure: projection.Stop, Attempts: 2},
 	})
 	customers := daybook.Aggregate(app, CustomerType)
-	app.Project(projection.Projection{Name: "mailing", Version: 1, Events: CustomerType.Catalog(), Handlers: []projection.Handler{
+	app.Project(projection.Projection{Name: "mailing", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: CustomerType.Catalog(), Handlers: []projection.Handler{
 		projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[Registered]) error {
 			return fmt.Errorf("cannot reach %s", e.Payload.Email)
 		}),

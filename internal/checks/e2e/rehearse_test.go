@@ -119,7 +119,7 @@ func TestRehearseChanges(t *testing.T) {
 				eventstore.Tagged("amount", func(tillRung) string { return "any" })))
 			r.sagas = append(slices.Clip(r.sagas), reviewSaga[tillReview](2, "decide"))
 			r.views = append(r.views, tillView("fresh", 1, addSale), projection.Projection{
-				Name: "search", Version: 1, Events: saleEvents,
+				Name: "search", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: saleEvents,
 				Setup: func(context.Context, pgx.Tx) error { t.Error("Setup was called"); return nil },
 				Handlers: []projection.Handler{projection.Handle(func(context.Context, pgx.Tx, projection.Event[tillRung]) error {
 					t.Error("a handler was called")

@@ -140,7 +140,7 @@ func TestUnclaimedCategoryIsAFinding(t *testing.T) {
 
 func withMailer(name string, more ...projection.Handler) registration {
 	return func(app *daybook.App) {
-		app.Project(projection.Projection{Name: name, Version: 1, Events: apptest.Events, Handlers: append(more,
+		app.Project(projection.Projection{Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: append(more,
 			projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
 				return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: e.Stream.ID, Type: "mail.send", Data: []byte("x")})
 			}))})

@@ -19,7 +19,7 @@ import (
 
 func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 	version := func(n int, result error) projection.Projection {
-		return projection.Projection{Name: "receipts", Version: n, Events: apptest.Events, Handlers: []projection.Handler{
+		return projection.Projection{Name: "receipts", Version: n, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return result }),
 		}}
 	}

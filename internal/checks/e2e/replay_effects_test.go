@@ -80,7 +80,7 @@ func (r *receiptFixture) place(ids ...string) {
 // deploy runs a version of the projection. If broken is not nil, the handler fails on each order for which it returns
 // true.
 func (r *receiptFixture) deploy(version int, broken func(id string) bool) (stop func()) {
-	p := projection.Projection{Name: "receipts", Version: version, Events: apptest.Events, Tables: []string{"receipts"},
+	p := projection.Projection{Name: "receipts", Version: version, Effects: projection.FromBeginning, Events: apptest.Events, Tables: []string{"receipts"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE receipts (replayed boolean)")
 			return err

@@ -24,7 +24,7 @@ import (
 func registerShopWithSales(app *daybook.App) {
 	apptest.RegisterOrders(app)
 	app.Project(apptest.OrderStatus, projection.Projection{
-		Name: "sales", Version: 1, Events: apptest.Events, Tables: []string{"sales"},
+		Name: "sales", Version: 1, Effects: projection.FromBeginning, Events: apptest.Events, Tables: []string{"sales"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE sales (number serial, tenant text NOT NULL)")
 			return err

@@ -224,7 +224,7 @@ func TestCommandOfARetriedProjectionHandlerTakesEffectOnce(t *testing.T) {
 	bill := failingOnce(errProviderDown, func(ctx context.Context, _ bool) error { return a.send(ctx, "billed", 1) })
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
 		a.register(app)
-		app.Project(projection.Projection{Name: "billing", Version: 1, Events: stampType.Catalog(), Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "billing", Version: 1, ForeignTables: true, Events: stampType.Catalog(), Handlers: []projection.Handler{
 			projection.Handle(func(ctx context.Context, _ pgx.Tx, _ projection.Event[stamp]) error { return bill(ctx) }),
 		}})
 	})

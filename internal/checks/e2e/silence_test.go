@@ -132,7 +132,7 @@ func TestWorkersRecoverFromSilentConnections(t *testing.T) {
 	app := daybook.New(proxy.pool, cfg)
 	t.Cleanup(app.Close)
 	apptest.RegisterShop(app)
-	app.Project(projection.Projection{Name: "seen", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+	app.Project(projection.Projection{Name: "seen", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 		projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
 			err := see(ctx, tx, "projection", e.Stream.ID)
 			if e.Stream.ID == "during" { // the silent session keeps the lock of this row

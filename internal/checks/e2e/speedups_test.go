@@ -88,7 +88,7 @@ func traceNothing(ctx context.Context, _ *bus.Command) (context.Context, func(er
 }
 
 func orderHandlers(version int, inline bool) projection.Definition {
-	return projection.Projection{Name: "orders", Version: version, Inline: inline, Events: apptest.Events, Handlers: []projection.Handler{
+	return projection.Projection{Name: "orders", Version: version, ForeignTables: true, Effects: projection.FromBeginning, Inline: inline, Events: apptest.Events, Handlers: []projection.Handler{
 		projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return nil }),
 	}}
 }

@@ -78,7 +78,7 @@ func postOrder(t *testing.T, api http.Handler, id string, header http.Header) {
 }
 
 func onPlaced(name string, f func(ctx context.Context, id string) error) projection.Projection {
-	return projection.Projection{Name: name, Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+	return projection.Projection{Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 		projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[apptest.Placed]) error {
 			return f(ctx, e.Stream.ID)
 		}),

@@ -90,7 +90,7 @@ func TestNewDeploymentUnblocksWaitingProjection(t *testing.T) {
 				app := daybook.New(pool, daybook.Config{Lease: 2 * time.Second, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 				t.Cleanup(app.Close)
 				app.Project(projection.Projection{
-					Name: "charges", Version: version, Events: events, Handlers: []projection.Handler{h}, Segments: 2, Tables: []string{"seen"},
+					Name: "charges", Version: version, Effects: projection.FromBeginning, Events: events, Handlers: []projection.Handler{h}, Segments: 2, Tables: []string{"seen"},
 					Setup: func(ctx context.Context, tx pgx.Tx) error {
 						_, err := tx.Exec(ctx, "CREATE TABLE seen (id uuid PRIMARY KEY)")
 						return err

@@ -75,7 +75,7 @@ func tabHandler[E any](reader string) projection.Handler {
 }
 
 func tabHandlers(name string, events *eventstore.Catalog) projection.Projection {
-	return projection.Projection{Name: name, Version: 1, Events: events, Handlers: []projection.Handler{tabHandler[charged](name), tabHandler[tipped](name)}}
+	return projection.Projection{Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: events, Handlers: []projection.Handler{tabHandler[charged](name), tabHandler[tipped](name)}}
 }
 
 func tabInbox(events *eventstore.Catalog) func(context.Context, pgx.Tx, eventstore.OutboxMessage) error {

@@ -152,7 +152,7 @@ func (h erasureHandlers) projection(name string) projection.Projection {
 		_, err := tx.Exec(ctx, "INSERT INTO "+name+" VALUES ($1, $2, $3, $4, 7)", e.Metadata.Tenant, e.Payload.Person, e.Payload.secret(), e.Payload.Note)
 		return err
 	}
-	p := projection.Projection{Name: name, Version: 1, Events: erasureEvents, Handlers: []projection.Handler{projection.Handle(insert)}}
+	p := projection.Projection{Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: erasureEvents, Handlers: []projection.Handler{projection.Handle(insert)}}
 	if h.Tables {
 		p.Tables = []string{name}
 		p.Setup = func(ctx context.Context, tx pgx.Tx) error {
@@ -274,7 +274,7 @@ func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
 // erasurePickyProjection leaves dead letters whose errors quote a personal value.
 func erasurePickyProjection() projection.Projection {
 	return projection.Projection{
-		Name: "picky", Version: 1, Events: erasureEvents,
+		Name: "picky", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: erasureEvents,
 		OnForget: func(context.Context, pgx.Tx, string) error { return nil },
 		Handlers: []projection.Handler{projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[erasureJoined]) error {
 			if e.Payload.Poison {

@@ -125,7 +125,7 @@ func erasureVisits(onForget func(context.Context, pgx.Tx, string) error) func(er
 			_, err := tx.Exec(ctx, "INSERT INTO visits VALUES ($1, $2)", e.Stream.ID, fmt.Sprint(app.members.Load(ctx, e.Stream.ID)))
 			return err
 		}
-		app.Project(projection.Projection{Name: "visits", Version: 1, Events: events, OnForget: onForget, Handlers: []projection.Handler{projection.Handle(insert)}})
+		app.Project(projection.Projection{Name: "visits", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: events, OnForget: onForget, Handlers: []projection.Handler{projection.Handle(insert)}})
 	}
 }
 

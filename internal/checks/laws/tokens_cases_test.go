@@ -110,7 +110,7 @@ func TestLoadInTheMiddleOfACommandIsLoggedOnce(t *testing.T) {
 		})
 		return bus.Reply{}, err
 	})
-	app.Project(projection.Projection{Name: "sales", Version: 1, Events: events, Handlers: []projection.Handler{
+	app.Project(projection.Projection{Name: "sales", Version: 1, ForeignTables: true, Events: events, Handlers: []projection.Handler{
 		projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[changed]) (err error) {
 			for _, r := range repositories {
 				if err == nil && e.Stream.Category == "sale" {

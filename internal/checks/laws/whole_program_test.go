@@ -178,7 +178,7 @@ func (p wholeProgram) handler(name string, v wholeProjection, hooks wholeHooks) 
 		_, err := tx.Exec(ctx, "INSERT INTO "+name+" (key, debits, credits) VALUES ($1, $2, $3)", part.Append, add.Debits, add.Credits)
 		return err
 	}
-	h := projection.Projection{Name: name, Version: 1, Events: wholeEvents, Tables: []string{name}}
+	h := projection.Projection{Name: name, Version: 1, Effects: projection.FromBeginning, Events: wholeEvents, Tables: []string{name}}
 	h.FromLog = p.Subscribes
 	h.Setup = func(ctx context.Context, tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "CREATE TABLE "+name+" (key text, debits int, credits int)")

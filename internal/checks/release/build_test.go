@@ -132,6 +132,7 @@ var upgradeSteps = []struct{ file, released, today string }{
 	{bank + "/domain.go", "Send: saga.Send(", "Do:   saga.Send("},
 	{shop + "/domain.go", "Send: saga.Send(", "Do: saga.Send("},
 	{shop + "/domain.go", "", ".Offset(0)"},
+	{bank + "/service.go", "", " ForeignTables: true,"},
 	{shop + "/domain.go", "", " Late: window.CountLate,"},
 	{grocer + "/payouts.go", "", ", bus.CallsOut()"},
 	{market + "/domain.go", "", ", bus.CallsOut()"},

@@ -57,7 +57,7 @@ func (f *behindFixture) pass(ctx context.Context, e behindEntry) error {
 // journal lists the events in the order in which they were applied.
 func (f *behindFixture) journal(version, segments int) projection.Projection {
 	return projection.Projection{
-		Name: "journal", Version: version, Events: behindEvents, Segments: segments, Tables: []string{"journal"},
+		Name: "journal", Version: version, Effects: projection.FromBeginning, Events: behindEvents, Segments: segments, Tables: []string{"journal"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, `CREATE TABLE journal (n bigint GENERATED ALWAYS AS IDENTITY, tenant text NOT NULL, stream text, position bigint)`)
 			return err

@@ -31,7 +31,7 @@ type meterHandler = func(context.Context, pgx.Tx, projection.Event[meterRead]) e
 // tableProjection returns a projection with one table of its name.
 func tableProjection(name, columns string, handle meterHandler) projection.Projection {
 	return projection.Projection{
-		Name: name, Version: 1, Events: meterEvents, Tables: []string{name}, Handlers: []projection.Handler{projection.Handle(handle)},
+		Name: name, Version: 1, Effects: projection.FromBeginning, Events: meterEvents, Tables: []string{name}, Handlers: []projection.Handler{projection.Handle(handle)},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE "+name+" ("+columns+")")
 			return err
@@ -192,6 +192,7 @@ func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
 		projection.Queue(ctx, "INSERT INTO everyone SELECT count(*) FROM readmodels.totals_v1")
 		return nil
 	})
+	seen.Reads, global.Reads = []string{"totals"}, []string{"totals"}
 	usage := window.New(window.Config[int]{
 		Name: "usage", Version: 1, Events: meterEvents, Windows: window.Tumbling(time.Minute), Late: window.Freeze,
 		Folds: []window.Fold[int]{window.On(

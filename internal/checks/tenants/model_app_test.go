@@ -31,7 +31,7 @@ import (
 var modelMembers = deletionView("members", 1, true, false)
 
 var modelEmails = projection.Projection{
-	Name: "emails", Version: 1, Events: deletionEvents, Tables: []string{"emails"},
+	Name: "emails", Version: 1, Effects: projection.FromBeginning, Events: deletionEvents, Tables: []string{"emails"},
 	Setup: func(ctx context.Context, tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "CREATE TABLE emails (tenant text, subject text, email text)")
 		return err

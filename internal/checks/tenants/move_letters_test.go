@@ -86,7 +86,7 @@ func TestDeadLettersMoveWithTheirEffects(t *testing.T) {
 	cfg.Accept = []string{"deletion-unchecked"}
 	s, acme := moveStart(t, pools, cfg, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
-		app.Project(projection.Projection{Name: "mails", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "mails", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(ctx context.Context, _ pgx.Tx, _ projection.Event[apptest.Placed]) error {
 				if app.Shard() == "s2" {
 					return gate.pass(ctx)

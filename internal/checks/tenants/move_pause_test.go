@@ -94,7 +94,7 @@ func TestMoveCopiesAgainAfterAnErasure(t *testing.T) {
 	s, acme := moveStart(t, pools, cfg, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		app.Project(apptest.OrderStatus)
-		app.Project(projection.Projection{Name: "gate", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "gate", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(ctx context.Context, _ pgx.Tx, _ projection.Event[apptest.Placed]) error {
 				if app.Shard() == "s1" {
 					return nil

@@ -37,7 +37,7 @@ func TestMoveObstacles(t *testing.T) {
 	cfg.Projections.Attempts = 1
 	s, acme := moveStart(t, pools, cfg, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
-		app.Project(projection.Projection{Name: "undeclared", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+		app.Project(projection.Projection{Name: "undeclared", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error {
 				if holdsTarget.Load() {
 					panic("poison")

@@ -111,7 +111,7 @@ func TestUnprotectedTablesAreFindings(t *testing.T) {
 	pool := newDatabase(t)
 	shared, undeclared, global := meterCopies(1), meterCopies(1), meterTotals(1)
 	shared.Name, shared.Tables, shared.Setup = "shared", []string{"shared"}, deletionCopy("shared", "owner", true).Setup
-	undeclared.Name, undeclared.Tables, undeclared.Setup = "undeclared", nil, nil
+	undeclared.Name, undeclared.Tables, undeclared.Setup, undeclared.ForeignTables = "undeclared", nil, nil, true
 	global.Name, global.Global = "global", true
 	app := apptest.NewWithTenants(t, pool, func(app *daybook.App) {
 		registerMeters(app)
@@ -171,7 +171,7 @@ func TestHandlersCannotChangeAnotherTenantsRows(t *testing.T) {
 
 func meterCopies(version int) projection.Projection {
 	return projection.Projection{
-		Name: "copies", Version: version, Events: meterEvents, Tables: []string{"copies"},
+		Name: "copies", Version: version, Effects: projection.FromBeginning, Events: meterEvents, Tables: []string{"copies"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE copies (tenant text, n int)")
 			return err

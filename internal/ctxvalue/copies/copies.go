@@ -16,10 +16,6 @@ type Recorder interface {
 	NoteStream(category string, personal bool)
 	// NoteUntraced records a read that a rebuild would not repeat, or that a wrapper may answer from its own memory.
 	NoteUntraced()
-	// NotePresent records a read of a stream of the category whose result depends on when the handler runs.
-	NotePresent(category string)
-	// NoteBoundary is like NotePresent, for the events with a tag.
-	NoteBoundary(tag string)
 	// Handling describes the event that is being handled.
 	Handling() Handling
 }
@@ -34,6 +30,8 @@ type Handling struct {
 	Inline bool
 	// Inbox is set if Position belongs to the log of a publisher.
 	Inbox bool
+	// Past is nil if the handler reads the present.
+	Past *Past
 }
 
 // HandlingOf returns the zero value outside a handler.
@@ -53,8 +51,6 @@ type inboxMessage struct{ position eventstore.Position }
 
 func (inboxMessage) NoteStream(string, bool) {}
 func (inboxMessage) NoteUntraced()           {}
-func (inboxMessage) NotePresent(string)      {}
-func (inboxMessage) NoteBoundary(string)     {}
 func (m inboxMessage) Handling() Handling    { return Handling{Position: m.position, Inbox: true} }
 
 type key struct{}
@@ -89,8 +85,12 @@ func (p *Probe) NoteStream(category string, personal bool) {
 	p.Recorder.NoteStream(category, personal)
 }
 
-// NotePresent does nothing, because only the repository knows which of the events it folds.
-func (*Probe) NotePresent(string) {}
+// Handling implements [Recorder]. The store leaves out no event, because the repository chooses which of them it folds.
+func (p *Probe) Handling() Handling {
+	h := p.Recorder.Handling()
+	h.Past = nil
+	return h
+}
 
 // Reached reports whether a store has noted a read.
 func (p *Probe) Reached() bool { return p.reached.Load() }

@@ -213,7 +213,7 @@ func renameFinding(old *storedName, successor string) finding.Finding {
 			harm = "a retry under an idempotency key from before the rename fails as a reused key"
 		}
 	case Projection:
-		harm = "the handlers send their messages and commands again for all stored events"
+		harm = "the handlers repeat or miss messages and commands"
 	case Inbox:
 		harm = "messages are applied again or missed"
 	case Job:

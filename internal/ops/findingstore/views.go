@@ -13,9 +13,6 @@ const (
 	viewReordered = "view-depends-on-order"
 )
 
-// HandlerReadsCurrent is the code of a projection whose rows depend on when its handlers ran.
-const HandlerReadsCurrent = "handler-reads-current"
-
 // record is the stored form of a finding.
 type record struct {
 	finding.Finding

@@ -24,10 +24,10 @@ func TestFindingsAreOneProblem(t *testing.T) {
 		"info findings The application has 1 finding: it may fail.":                 {risk, accepted},
 		"warning findings The application has 2 findings, among them: rows differ.": {risk, harm},
 		"critical store_unsafe The store is unsafe: rows leak.":                     {{Code: "tenant-security-missing", Cause: "rows leak", Incident: true}},
-		"suspicion findings The application has 1 unproven finding: rows may move.": {{Code: "handler-reads-current", Cause: "rows may move", Suspicion: true}},
+		"suspicion findings The application has 1 unproven finding: rows may move.": {{Code: "view-depends-on-order", Cause: "rows may move", Suspicion: true}},
 
 		"suspicion findings The application has 1 unproven finding: rows move.info findings The application has 1 finding: it may fail.": {
-			risk, {Code: "handler-reads-current", Cause: "rows move", Suspicion: true},
+			risk, {Code: "view-depends-on-order", Cause: "rows move", Suspicion: true},
 		},
 	} {
 		livetest.Check(t, findingstore.Store{DB: s.owner, Schema: "daybook"}.Replace(t.Context(), findingstore.Audit, findings))

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
@@ -26,12 +27,14 @@ const (
 )
 
 // Reads records which other read models the handlers of one projection version read, so that an erasure also reaches
-// the values that they copy. It also reports reads of the present. It inspects the locks of a batch that has run a new
+// the values that they copy. It also refuses undeclared reads. It inspects the locks of a batch that has run a new
 // statement. Other batches cost no round trip. It is safe for concurrent use.
 type Reads struct {
 	Ref    registry.Ref
 	Inline bool
 	Tables bool // the projection declares its tables
+	// Declared names the other projections that the handlers may read.
+	Declared []string
 	// Untraced is set for code that a rebuild does not run. Its sources are recorded as [versions.UntracedSource].
 	Untraced bool
 
@@ -39,18 +42,18 @@ type Reads struct {
 	known        map[uint64]bool // hashes of statements
 	knownSources map[string]bool
 	recordedAt   time.Time
-	present      presentReads
-	lookups      lookups
 }
 
 // NoteRead records that the handler of ctx, if there is one, reads a projection. The handler may read on another
 // connection, whose locks are not inspected.
 func NoteRead(ctx context.Context, source string) {
-	if s := From(ctx); s != nil {
-		s.noteSource(source)
-		if copies.From(ctx) != nil { // not in a command, which a rebuild does not execute
-			s.noteSource(versions.PresentSource(versions.PresentProjection, source))
-		}
+	s := From(ctx)
+	if s == nil {
+		return
+	}
+	s.noteSource(source)
+	if t, ok := s.tx.(*Tap); ok && copies.From(ctx) != nil { // not in a command, which a rebuild does not execute
+		t.note(&t.reads, source)
 	}
 }
 
@@ -67,11 +70,15 @@ func (s *Session) NoteUntraced() { s.noteSource(versions.UntracedSource) }
 
 func (s *Session) noteSource(source string) {
 	if t, ok := s.tx.(*Tap); ok {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if !slices.Contains(t.sources, source) {
-			t.sources = append(t.sources, source)
-		}
+		t.note(&t.sources, source)
+	}
+}
+
+func (t *Tap) note(list *[]string, source string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !slices.Contains(*list, source) {
+		*list = append(*list, source)
 	}
 }
 
@@ -79,20 +86,23 @@ func (s *Session) noteSource(source string) {
 // inline projection, db is the batch's transaction.
 func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	t.mu.Lock()
-	noted := slices.Clone(t.sources)
+	noted, reads := slices.Clone(t.sources), slices.Clone(t.reads)
 	t.mu.Unlock()
-	noted = append(noted, r.lookupTables(t)...)
 	unknown := r.unknown(slices.Collect(maps.Keys(t.statements)))
-	if len(unknown) == 0 && r.knowsAll(noted) {
+	if len(unknown) == 0 && r.knowsAll(noted) && (r.Inline || !slices.ContainsFunc(reads, r.isUndeclared)) {
 		return nil
 	}
 	// Do not record aggregate loads for a projection that is inline or has no Tables. Such a projection cannot be
 	// rebuilt, so every erasure would wait for an operator, although most loads copy no personal data. An erasure lists
 	// it as unchecked instead.
 	sources := slices.DeleteFunc(slices.Clone(noted), func(s string) bool {
-		return s == r.Ref.Name || versions.IsPresent(s) || s == versions.AggregateSource && (r.Inline || !r.Tables)
+		return s == r.Ref.Name || s == versions.AggregateSource && (r.Inline || !r.Tables)
 	})
-	found, err := r.inspect(ctx, t, noted)
+	found, err := r.inspect(ctx, t, reads)
+	if err == nil && len(found.undeclared) > 0 {
+		return consumer.Stop(fmt.Errorf("projection: the handlers of %s read other projections, whose rows depend on when they run: "+
+			"load the aggregate, join when you query, or write `Reads: %#v`", r.Ref, slices.Concat(r.Declared, found.undeclared)))
+	}
 	var recorded bool
 	if sources = append(sources, found.sources...); err == nil && (len(sources) > 0 || found.writesOutside) {
 		if r.Untraced {
@@ -100,14 +110,15 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 		}
 		recorded, err = versions.RecordSources(ctx, db, r.Ref, sources, found.writesOutside)
 	}
-	if err == nil {
-		err = r.recordPresent(ctx, t, db, found)
-	}
 	if err != nil { // no event is at fault
 		return fmt.Errorf("%w: record the tables that projection %s reads: %v", eventstore.ErrBusy, r.Ref, err)
 	}
 	r.remember(unknown, noted, recorded)
 	return nil
+}
+
+func (r *Reads) isUndeclared(projection string) bool {
+	return !r.Untraced && projection != r.Ref.Name && !slices.Contains(r.Declared, projection)
 }
 
 // unknown returns the hashes of the texts that no inspection has covered yet.
@@ -154,13 +165,12 @@ func (r *Reads) remember(hashes []uint64, sources []string, recorded bool) {
 // inspection is what the locks of a batch show.
 type inspection struct {
 	sources       []string // the other projections whose tables the batch has locked
-	present       []string // its reads of the present
-	writes        bool     // it has written a table outside the store
+	undeclared    []string // the projections that it has read without a declaration
 	writesOutside bool     // the projection declares its tables, and has written others
 }
 
-// inspect reads the locks of a batch. noted has the sources that its handlers have announced.
-func (r *Reads) inspect(ctx context.Context, t *Tap, noted []string) (found inspection, err error) {
+// inspect reads the locks of a batch. reads has the projections whose methods its handlers have called.
+func (r *Reads) inspect(ctx context.Context, t *Tap, reads []string) (found inspection, err error) {
 	type lock struct {
 		Table
 		Written bool
@@ -174,19 +184,16 @@ func (r *Reads) inspect(ctx context.Context, t *Tap, noted []string) (found insp
 	own := versions.Build{Ref: r.Ref}.Storage()
 	locks = slices.DeleteFunc(locks, func(l lock) bool { return l.Schema == r.Ref.Store || l.Schema == own })
 	var builds []versions.Build
-	if len(locks) > 0 || r.Inline && slices.ContainsFunc(noted, versions.IsPresent) {
+	if len(locks) > 0 || r.Inline && len(reads) > 0 {
 		builds, err = versions.List(ctx, t.Tx, r.Ref.Store)
 	}
-	noted = slices.Clip(noted)
 	for _, l := range locks {
 		owners := slices.DeleteFunc(slices.Clone(builds), func(b versions.Build) bool { return !l.belongsTo(b) })
 		if slices.ContainsFunc(owners, func(b versions.Build) bool { return b.Name == r.Ref.Name }) {
-			found.writes = found.writes || l.Written
 			continue
 		}
 		// The caller of an append, and the inline projections that the append runs, lock tables too.
 		byAppend := r.Inline || appended && slices.ContainsFunc(owners, versions.Build.IsInline)
-		found.writes = found.writes || l.Written && len(owners) == 0
 		found.writesOutside = found.writesOutside || r.Tables && l.Written && !byAppend
 		for _, b := range owners {
 			if byAppend && !t.mentions(b, l.Table) {
@@ -194,11 +201,14 @@ func (r *Reads) inspect(ctx context.Context, t *Tap, noted []string) (found insp
 			}
 			found.sources = append(found.sources, b.Name)
 			if !l.Written { // a statement that writes a table also reads it
-				noted = append(noted, versions.PresentSource(versions.PresentProjection, b.Name))
+				reads = append(reads, b.Name)
 			}
 		}
 	}
-	found.present = r.presentOf(noted, builds)
+	found.undeclared = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(reads))), func(name string) bool {
+		active, _ := versions.ActiveOf(versions.Named(builds, name))
+		return !r.isUndeclared(name) || r.Inline && active.IsInline() // inline projections are in step
+	})
 	return found, err
 }
 

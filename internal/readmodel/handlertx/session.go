@@ -38,8 +38,6 @@ type Session struct {
 	err    error
 	uses   int // see Uses
 
-	category string // see WatchLookups
-
 	mu       sync.Mutex // a handler may pass its context to other goroutines
 	handling copies.Handling
 }
@@ -68,10 +66,10 @@ func From(ctx context.Context) *Session {
 }
 
 // Handle announces the event whose handlers run next.
-func (s *Session) Handle(e *eventstore.RecordedEvent, inline bool) {
+func (s *Session) Handle(e *eventstore.RecordedEvent, inline bool, past *copies.Past) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.handling = copies.Handling{Position: e.Position, RecordedAt: e.RecordedAt, Stream: e.Stream, CausationID: e.Metadata.CausationID, Inline: inline}
+	s.handling = copies.Handling{Position: e.Position, RecordedAt: e.RecordedAt, Stream: e.Stream, CausationID: e.Metadata.CausationID, Inline: inline, Past: past}
 }
 
 // Handling implements [copies.Recorder].
@@ -87,7 +85,6 @@ func (s *Session) Queue(sql string, args []any) {
 		return
 	}
 	s.uses++
-	s.noteUse(sql)
 	s.batch.Queue(s.tagged(sql), args...)
 	if s.events = append(s.events, s.Event); len(s.events) >= maxQueued {
 		s.Flush()

@@ -18,11 +18,11 @@ type Tap struct {
 
 type tapState struct {
 	statements map[string]struct{}
-	uses       map[statementUse]struct{} // see WatchLookups
-	variant    *variant                  // nil outside Distinguish
+	variant    *variant // nil outside Distinguish
 
 	mu      sync.Mutex // a handler may pass its context to other goroutines
 	sources []string   // see NoteRead
+	reads   []string   // those of the sources that are projections, and that a handler has read outside a command
 }
 
 // NewTap wraps the transaction of one batch.

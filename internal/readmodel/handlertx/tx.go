@@ -32,7 +32,6 @@ func (s *Session) Use() {
 
 // Statement implements [pgsql.Interceptor].
 func (s *Session) Statement(sql string, args []any) (string, []any) {
-	s.noteUse(sql)
 	return s.tagged(sql), args
 }
 

@@ -84,7 +84,7 @@ func TestMigrateRefusesWhatAMirrorCannotFollow(t *testing.T) {
 	other.Name = "titles"
 	both := s.build(books(1), s.mirror(books(1)), s.mirror(other))
 	both.Project(other)
-	handlers := projection.Projection{Name: "books", Version: 2, Events: events, Handlers: []projection.Handler{
+	handlers := projection.Projection{Name: "books", Version: 2, ForeignTables: true, Effects: projection.FromBeginning, Events: events, Handlers: []projection.Handler{
 		projection.Handle(func(context.Context, pgx.Tx, projection.Event[Withdrawn]) error { return nil }),
 	}}
 	for want, app := range map[string]*daybook.App{

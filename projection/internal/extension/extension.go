@@ -32,9 +32,12 @@ type Spec struct {
 	Shape []string
 	// LacksLateRule is set if that rule is only the default.
 	LacksLateRule bool
+	// MayEmit is set if applying events can have effects. Effects is a projection.Start.
+	MayEmit bool
+	Effects int
 	// Bind and Bulk apply events to the tables of one build. Bulk may be nil. background is a pool apart from that of
-	// the batches, or nil.
-	Bind func(schema string, active bool, background *pgxpool.Pool) consumer.Applier
+	// the batches, or nil. The events up to the position history must have no effects.
+	Bind func(schema string, active bool, history int64, background *pgxpool.Pool) consumer.Applier
 	Bulk func(schema string) consumer.Bulk
 	// Subject describes the projection for the consistency checks of an App. projection.Inspect fills in Ref, Types and
 	// Personal.
