@@ -87,9 +87,10 @@ func ExampleApp_Project_rebuild() {
 		},
 	}
 
-	// invoicesV2 adds 20% tax. It has the same Name and a higher Version.
+	// invoicesV2 adds 20% tax. It has the same Name and a higher Version. Its column now means something else, so its
+	// code must not read the rows of version 1 while its own are being built.
 	invoicesV2 := projection.View[string, int64]{
-		Name: "invoices", Version: 2, Events: OrderEvents,
+		Name: "invoices", Version: 2, CompatibleWith: projection.NoVersion, Events: OrderEvents,
 		Folds: []projection.Fold[string, int64]{
 			projection.On(projection.ByStream, func(_ int64, e projection.Event[Placed]) int64 { return e.Payload.Cents * 120 / 100 }),
 		},

@@ -201,6 +201,7 @@ var groups = []group{
 	{"rebuild/poison", deploymentFigures("rebuild", deployments.Poison)},
 	{"rebuild-long", deploymentFigures("rebuild-long", deployments.Growth)},
 	{"start-long", deploymentFigures("start-long", withRelease(deployments.Start))},
+	{"migrate-long", deploymentFigures("migrate-long", deployments.MigrateNewExecutable)},
 	{"window", windowFigures},
 	{"fanout", fanoutFigures},
 	{"hot", hotFigures},

@@ -97,7 +97,7 @@ func (d *depot) delivery(app *daybook.App) {
 // view registers "parcels", which adds its version number for each event.
 func (d *depot) view(version int) func(*daybook.App) {
 	return func(app *daybook.App) {
-		app.Project(projection.View[string, int]{Name: "parcels", Version: version, ManualSwitch: true, Events: parcelType.Catalog(),
+		app.Project(projection.View[string, int]{Name: "parcels", Version: version, CompatibleWith: version - 1, ManualSwitch: true, Events: parcelType.Catalog(),
 			Folds: []projection.Fold[string, int]{projection.On(projection.ByStream, func(n int, _ projection.Event[parcelOrdered]) int {
 				if d.broken.Load() {
 					panic("the <scale> is broken")

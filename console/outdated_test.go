@@ -29,7 +29,7 @@ func TestDeploymentMarksResultsOutdated(t *testing.T) {
 	d := newDepot(t)
 	deploy := func(version int) {
 		d.install(func(app *daybook.App) {
-			app.Project(projection.View[string, int]{Name: "parcels", Version: version, Events: parcelType.Catalog(),
+			app.Project(projection.View[string, int]{Name: "parcels", Version: version, CompatibleWith: version - 1, Events: parcelType.Catalog(),
 				Folds: []projection.Fold[string, int]{projection.On(projection.ByStream, func(int, projection.Event[parcelOrdered]) int { return version })}})
 		})()
 	}

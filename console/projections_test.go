@@ -91,7 +91,7 @@ func TestProgressBarIncludesEventsThatAreHeldInMemory(t *testing.T) {
 
 	gate := make(chan struct{})
 	defer close(gate)
-	view := projection.View[string, int]{Name: "parcels", Version: 2, Events: parcelType.Catalog(),
+	view := projection.View[string, int]{Name: "parcels", Version: 2, CompatibleWith: 1, Events: parcelType.Catalog(),
 		Folds: []projection.Fold[string, int]{projection.On(projection.ByStream, func(n int, e projection.Event[parcelOrdered]) int {
 			if e.Stream.ID == "31" {
 				<-gate

@@ -96,7 +96,8 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 			mismatches[i] = &NotInstalledError{d.ref.Name, d.ref.Version, "table " + tables[i] + " does not exist"}
 		case d.shape != nil && !stored.HasShape(d.shape):
 			mismatches[i] = d.shapeError("windows and columns", stored.Fields, d.shape)
-		case len(wire.LostFields(stored.Fields, want.Fields)) > 0:
+		case len(wire.LostFields(stored.Fields, want.Fields)) > 0,
+			d.table != nil && stored.Fields != nil && len(wire.LostFields(want.Fields, stored.Fields)) > 0:
 			mismatches[i] = d.shapeError("jsonb fields", wire.LostFields(stored.Fields, want.Fields), wire.LostFields(want.Fields, stored.Fields))
 		default:
 			if ok, err := versions.AcceptsTypes(ctx, db, stored, d.types); err != nil {
@@ -139,7 +140,7 @@ func (d *definition) typesChanged(b versions.Build) bool {
 // outdated reports whether the stored build b may differ from d, so that [definition.update] must run.
 func (d *definition) outdated(b versions.Build) bool {
 	return d.typesChanged(b) || !b.Prepared || d.segments != 0 && d.segments != b.Segments ||
-		b.Role == versions.Building && b.Intent != d.declared().Intent
+		b.Role == versions.Building && b.Intent != d.declared().Intent || b.CompatibleWith != d.compatibleWith
 }
 
 // update stores the changes of an installed definition. The caller holds [versions.Lock].
@@ -151,6 +152,9 @@ func (d *definition) update(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 			}
 		}
 		if err := versions.SetIntent(ctx, tx, b, d.declared().Intent); err != nil {
+			return err
+		}
+		if err := versions.SetCompatibility(ctx, tx, b, d.compatibleWith); err != nil {
 			return err
 		}
 		if !b.Prepared {

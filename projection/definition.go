@@ -57,6 +57,8 @@ type definition struct {
 	erasure     string // how personal data is erased; see erasureOf
 	personal    bool   // see receivesPersonal
 
+	compatibleWith int
+
 	segments int // 0 keeps the stored count
 	fromLog  bool
 	manual   bool
@@ -68,7 +70,6 @@ type definition struct {
 
 	subject func() viewcheck.Subject     // nil for handlers
 	logger  *atomic.Pointer[slog.Logger] // nil except for a View
-	losses  *viewcheck.LossWatch         // nil except for a View that follows an aggregate
 	merges  *viewcheck.MergeGuard        // nil except for a View
 	panics  *panicLog                    // shared by copies; used only if inline is set
 
@@ -101,6 +102,7 @@ func (d *definition) declared() versions.Build {
 	if d.inline {
 		b.Kind, b.Segments = registry.Inline, 0
 	}
+	b.CompatibleWith = d.compatibleWith
 	if d.manual {
 		b.Intent = versions.Manual
 	}
@@ -141,6 +143,8 @@ func define(all []Definition) ([]*definition, error) {
 			f.Addf("define %s: %w", p.ConsumerRef(), err)
 		case d.segments < 0:
 			f.Addf("define %s: field Segments: %d: must not be negative", d, d.segments)
+		case d.compatibleWith < NoVersion || d.compatibleWith >= d.ref.Version:
+			f.Addf("define %s: field CompatibleWith: %d: want an earlier version, or projection.NoVersion", d, d.compatibleWith)
 		case seen[d.ref]:
 			f.Addf("define %s: the name is taken by another argument: give each projection its own name", d)
 		case len(defined) > 0 && defined[0].ref.Store != d.ref.Store:
@@ -196,6 +200,7 @@ func (x *extended) define() (*definition, error) {
 			return s.Bind(b.Storage(), b.Role == versions.Active, declared.effectsAfter(b), background)
 		},
 	}
+	d.compatibleWith = s.CompatibleWith
 	if s.Bulk != nil {
 		d.bulk = func(b versions.Build, _ *pgxpool.Pool) consumer.Bulk { return s.Bulk(b.Storage()) }
 	}

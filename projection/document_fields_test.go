@@ -32,7 +32,9 @@ func TestChangedDocumentFields(t *testing.T) {
 	if err := Check(t.Context(), w.pool, documentView(1, renamed{})); !strings.Contains(mustBe[*ShapeError](t, err).Have, "doc.sum") {
 		t.Error(err)
 	}
-	w.install(documentView(1, extended{}))
+	if err := Install(t.Context(), w.pool, documentView(1, extended{})); !strings.Contains(mustBe[*ShapeError](t, err).Want, "doc.tax") {
+		t.Error(err)
+	}
 	w.install(v1)
 	w.install(documentView(3, extended{}), documentView(4, renamed{}))
 	wantRebuilding(t, w.pool, documentView(2, extended{}))

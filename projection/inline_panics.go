@@ -22,6 +22,8 @@ func (l *panicLog) note(err error) error {
 func (s *inlineSet) LogTo(logger *slog.Logger) {
 	for _, d := range s.defined {
 		d.panics.logger = logger
-		d.losses.LogTo(cmp.Or(logger, slog.Default()))
+		if d.logger != nil {
+			d.logger.Store(logger)
+		}
 	}
 }

@@ -139,7 +139,7 @@ func (r *refoldedRows) plan() *viewPlan {
 	p := &viewPlan{c: r.c, keys: slices.Collect(maps.Keys(r.sizes)), unread: true}
 	for _, k := range p.keys {
 		state, exists := r.rows[k]
-		p.rows = append(p.rows, row{state: state, stored: true, gone: !exists})
+		p.rows = append(p.rows, row{state: state, stored: true, gone: !exists || r.c.hides(state)})
 	}
 	return p
 }
@@ -153,5 +153,10 @@ func (r *refoldedRows) Keys() (columns []any, locks []int64, err error) {
 func (r *refoldedRows) Write(b *pgx.Batch) error {
 	p := r.plan()
 	upserts, gone := p.changes()
+	for _, i := range upserts {
+		if r.c.exact {
+			p.rows[i].lossy, _ = r.c.findLoss(p.rows[i].state) // the fold has returned any error
+		}
+	}
 	return p.write(b, upserts, gone)
 }

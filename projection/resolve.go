@@ -49,7 +49,7 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 		}
 	}
 	serving, ok := versions.Serving([]versions.Build{own, active}, ref.Version)
-	if shape != nil && serving.Version != own.Version && !slices.Equal(serving.Fields, shape) {
+	if shape != nil && serving.Version != own.Version && !(slices.Equal(serving.Fields, shape) && versions.Compatible(own, serving)) {
 		serving, ok = own, own.Role == versions.Retired && own.Complete && own.Live && own.State == "running"
 	}
 	if !installed && (!ok || active.Version < ref.Version) { // let the read fail on the missing table, which yields a NotInstalledError

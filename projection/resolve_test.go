@@ -237,3 +237,22 @@ func TestServingVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestCodeReadsOnlyACompatibleVersion(t *testing.T) {
+	t.Parallel()
+	v1, v2, v3 := sameColumns(1), successor(2, func(n int64) sumOnly { return sumOnly{n} }), sameColumns(3)
+	v2.CompatibleWith, v3.CompatibleWith = NoVersion, 1
+	w := newFixture(t, v1)
+	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), w.append("a", added{5})))
+	w.install(v2, v3)
+	wantRebuilding(t, w.pool, v2)
+	wantRow(t, w.pool, v3, sumOnly{500})
+
+	livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), w.append("a", added{7})))
+	wantRow(t, w.pool, v2, sumOnly{7})
+	w.exec("UPDATE daybook.projection_versions SET seen_until = '-infinity'")
+	for _, v := range []View[string, sumOnly]{v1, v3} {
+		_, err := v.Get(t.Context(), w.pool, "a")
+		mustBe[*RebuildingError](t, err)
+	}
+}

@@ -154,7 +154,6 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	for _, d := range all {
 		if d.logger != nil {
 			d.logger.Store(cfg.Logger)
-			d.losses.LogTo(cmp.Or(cfg.Logger, slog.Default()))
 		}
 		listed := slices.ContainsFunc(cfg.Inline, func(p Definition) bool { return p != nil && p.ConsumerRef() == d.ref })
 		switch {

@@ -32,8 +32,9 @@ func StateOf[S, E any](t *aggregate.Type[S, E]) []Fold[string, S] {
 // needs no Events for these folds, and may have further folds.
 //
 // Such a view keeps the nanoseconds of a time column, in a second column with the suffix "$ns", and the empty
-// lists and maps that omitempty would drop. Other values are normalized as in any view, and each field that loses a detail
-// is logged once. If that changes what later events compute, verifications and audits report the row.
+// lists and maps that omitempty would drop. If the view has only the folds of one aggregate type, they see the
+// state that a load would pass them. Once a row has lost a detail of it, such as a time zone, the view therefore reads the
+// earlier events of each stream that it continues; see [View.IgnoreDetails].
 func OnAll[R, S, E any](t *aggregate.Type[S, E], fold func(R, Event[E]) R) []Fold[string, R] {
 	return aggregateFolds[R](t, t == nil || fold == nil, false, func(d *decoded, _, state any) {
 		r := state.(*R)
@@ -165,40 +166,4 @@ func (f *categoryFilter) passes(e *eventstore.RecordedEvent) bool {
 		return true
 	}
 	return len(f.anywhere) > 0 && upcast.Selects(f.anywhere, e.Type, e.Metadata.Headers)
-}
-
-// asAggregate returns a copy of c for checks. If the view follows an aggregate, the copy folds as a load does: a state
-// passes from event to event without being normalized. Call [compiled.settle] after its last event.
-func (c *compiled) asAggregate() *compiled {
-	other := *c
-	other.exact = c.view.followsAggregate()
-	other.keepsGone = c.view.holdsState()
-	if c.withTenants != nil {
-		other.withTenants = c.withTenants.asAggregate()
-	}
-	return &other
-}
-
-// reportingTo returns a copy of c that notes its losses in w.
-func (c *compiled) reportingTo(w *viewcheck.LossWatch) *compiled {
-	other := *c
-	other.losses = w
-	if c.withTenants != nil {
-		other.withTenants = c.withTenants.reportingTo(w)
-	}
-	return &other
-}
-
-// settle turns the states of an exact replay into the rows that the table should hold.
-func (c *compiled) settle(states map[rowKey]any) {
-	if !c.exact {
-		return
-	}
-	for key, state := range states {
-		r := row{state: state}
-		// A state that cannot be stored stays as it is, and so differs from its row.
-		if err := c.normalize(&r, &wire.Pass{}); err == nil && c.view.gone != nil && c.view.gone(state) {
-			delete(states, key)
-		}
-	}
 }

@@ -52,7 +52,7 @@ func (c *compiled) checker(pool *service.Pool, src Source, b versions.Build) vie
 	seed := maphash.MakeSeed()
 	expected := c
 	if src != nil { // a rehearsal has no source, and predicts the rows that this code would store
-		expected = c.asAggregate()
+		expected = c.unchecked()
 	}
 	return viewcheck.Worker{
 		Pool: pool, Source: src, Build: b, Types: c.names, Keys: c.keyKinds(), Table: t, Merges: c.merges, Memory: verifyMemory,
@@ -212,13 +212,7 @@ func (c *compiled) subject() viewcheck.Subject {
 	s.Fold.Start = c.startReplay
 	s.NewWorker = func(b versions.Build) viewcheck.Worker { return c.checker(nil, nil, b) }
 	s.NewSample = func() viewcheck.Sample {
-		sample := &viewcheck.ViewSample[rowKey, any]{Replay: c.replay, Same: c.sameState}
-		if own := c.asAggregate(); own.exact {
-			sample.ReplayExactly = own.replay
-			sample.Losses = viewcheck.NewLossWatch(c.view.name, c.view.stateType())
-			sample.Replay = c.reportingTo(sample.Losses).replay
-			sample.Settle = own.settle
-		}
+		sample := &viewcheck.ViewSample[rowKey, any]{Replay: c.unchecked().replay, Settle: c.settle, Same: c.sameState}
 		sample.Text = func(k rowKey) string { return s.Keys.Stored(k.tenant, k.key) }
 		sample.Choose = func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]rowKey, error) {
 			tenants, err := tenantsql.HasTenants(ctx, tx, c.view.ConsumerRef().Store)

@@ -49,7 +49,7 @@ import (
 // sorts by the field. A field that is stored as text needs one of the two if its values sort differently, as an enum's do.
 //
 // After each event, the state is normalized to the value that the table would return; for example, times lose their
-// nanoseconds, except with [StateOf] and [OnAll]. Only the changed elements of lists and maps are encoded for this, and
+// nanoseconds. [StateOf] and [OnAll] keep all details. Only the changed elements of lists and maps are encoded for this, and
 // large ones are searched for changes once per batch; docs/reference/types.md has the conditions. The whole row is encoded
 // once per batch.
 //
@@ -62,16 +62,23 @@ type View[K comparable, S any] struct {
 	// Version is part of the table's name, as in "balances_v1". Raise it whenever the folds or the columns change. The
 	// new version gets its own table, replays the log, and becomes active when it has caught up.
 	//
-	// If a fold changes and Version does not, existing rows keep the results of the old fold. An App compares a sample
-	// of the rows with a replay and reports any difference as a finding.
+	// App.Migrate compares a sample of the rows with a replay, and refuses a fold that has changed under the same Version.
 	Version int
+	// CompatibleWith is the previous Version if the columns that both have mean the same, and otherwise [NoVersion]. Only
+	// then does the code of one version read the rows of the other, while its own are being built or are no longer kept up
+	// to date. App.Migrate asks for it if one version has all the columns of the other.
+	CompatibleWith int
 	// Events is the catalog that contains the event types of the folds. [StateOf] and [OnAll] bring their own.
 	Events *eventstore.Catalog
 	// Folds lists the functions that apply events to rows. Events of other types are skipped.
 	Folds []Fold[K, S]
 	// Gone, if set, is called after each event and reports whether to delete the row. A later event starts from the
-	// zero S.
+	// zero S, or with [StateOf] from the state of its aggregate.
 	Gone func(S) bool
+	// IgnoreDetails declares that the folds of [StateOf] or [OnAll] depend on nothing that a row loses, such as a time zone
+	// or the scale of a decimal. The view then continues from its rows, instead of reading their streams again. If the
+	// declaration is false, the rows are wrong. Setting it needs no new Version.
+	IgnoreDetails bool
 	// Inline makes the view run in the transaction of each append, through the [Inline] hook, instead of in a [Runner].
 	Inline bool
 	// Global makes all tenants share the rows, in a store with tenants. Reads then need no tenant. The folds receive
@@ -108,6 +115,9 @@ type View[K comparable, S any] struct {
 	StoreSchema string
 }
 
+// NoVersion is the value of [View.CompatibleWith] for a version whose rows mean something else than those of its predecessor.
+const NoVersion = -1
+
 // ConsumerRef implements [Named].
 func (v View[K, S]) ConsumerRef() consumer.Ref { return refFor(v.StoreSchema, v.Name, v.Version) }
 
@@ -127,7 +137,7 @@ func (v View[K, S]) untyped() *untypedView {
 	u := &untypedView{
 		name: v.Name, version: v.Version, events: v.Events, inline: v.Inline, global: v.Global, indexes: v.Indexes,
 		sharedIDs: v.SharedIDs, segments: v.Segments, fromLog: v.FromLog, manual: v.ManualSwitch, schema: v.Schema, storeSchema: v.StoreSchema,
-		nilRow: (*Row[K, S])(nil), folds: make([]*untypedFold, len(v.Folds)),
+		ignoreDetails: v.IgnoreDetails, compatibleWith: v.CompatibleWith, nilRow: (*Row[K, S])(nil), folds: make([]*untypedFold, len(v.Folds)),
 	}
 	for i, f := range v.Folds {
 		u.folds[i] = f.untyped

@@ -28,6 +28,8 @@ const (
 	waitingStep = 600
 	// waitFactor is the ratio of the bytes of waiting events to those of the large rows that they may change.
 	waitFactor = 8
+	// largeRow is the size in bytes above which a row is large.
+	largeRow = 4 << 10
 )
 
 // bulkFold folds many pages in memory and writes each row once. It implements [consumer.Bulk] for one commit, and is
@@ -75,6 +77,9 @@ func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.Rec
 	if err := b.load(ctx, db, b.part(first, len(p.keys))); err != nil {
 		return false, err
 	}
+	if err := b.restoreStates(ctx, db, p.steps[firstStep:], first); err != nil {
+		return false, asFoldError(p.events, err)
+	}
 	b.waiting += waitingStep * max(len(p.steps)-firstStep, len(events))
 	for i := range events {
 		b.waiting += 2 * len(events[i].Data) // encoded and decoded
@@ -86,6 +91,18 @@ func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.Rec
 		err = b.fold()
 	}
 	return b.size >= bulkMemory, err
+}
+
+// restoreStates is [viewPlan.restoreStates] for the rows that a page has added.
+func (b *bulkFold) restoreStates(ctx context.Context, db pgsql.DB, steps []step, first int) error {
+	batch := &pgx.Batch{}
+	if b.buffer.queueDetails(batch); batch.Len() == 0 || first == len(b.buffer.rows) {
+		return nil
+	}
+	if err := db.SendBatch(ctx, batch).Close(); err != nil {
+		return err
+	}
+	return b.buffer.restoreStates(ctx, db, steps, first)
 }
 
 // findStreamRows fills streamRows. Most lookups in a large index miss the processor's cache. In a loop that does nothing
@@ -138,6 +155,9 @@ func (b *bulkFold) endPage() {
 		size := b.sizes[at]
 		if size == 0 || !b.fixedSize {
 			size = rowOverhead + p.keys[at].heapSize() + wire.HeapSize(p.stateAt(at))
+			if r.lossy != nil { // it is held in both forms
+				size *= 2
+			}
 		}
 		b.size += size - b.sizes[at]
 		b.sizes[at] = size
@@ -156,7 +176,7 @@ func (b *bulkFold) Size() int { return b.size + b.waiting }
 
 // part returns a plan for the buffered rows from index from up to index to. The plan shares their memory.
 func (b *bulkFold) part(from, to int) *viewPlan {
-	return &viewPlan{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to], partial: true}
+	return &viewPlan{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to], partial: true, details: b.buffer.details}
 }
 
 // load reads the stored rows of p, unless the table was empty at the start.
@@ -215,7 +235,7 @@ func (p *viewPlan) copyRows(ctx context.Context, tx pgx.Tx, rows []int) error {
 	if err != nil {
 		return err
 	}
-	values, _, err := p.c.table.Values.Encode(len(rows), func(i int) reflect.Value { return p.stateAt(rows[i]) })
+	values, _, err := p.c.table.Values.Encode(len(rows), func(i int) reflect.Value { return p.storedAt(rows[i]) })
 	if err != nil {
 		return err
 	}

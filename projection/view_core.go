@@ -37,6 +37,8 @@ type untypedView struct {
 	gone                   func(state any) bool // may be nil
 	inline, global, manual bool
 	sharedIDs              bool
+	ignoreDetails          bool
+	compatibleWith         int
 	indexes                [][]string
 	search                 []string // nil for a read without Query.Search
 	schema, storeSchema    string
@@ -86,8 +88,9 @@ func (v *untypedView) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.inline, types: c.names, handled: c.handled, fingerprint: c.table.Fingerprint, applier: c, table: c.table,
-		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, logger: c.logger, losses: c.losses, merges: c.merges, panics: new(panicLog),
-		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
+		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, logger: c.logger, merges: c.merges, panics: new(panicLog),
+		compatibleWith: v.compatibleWith,
+		bind:           func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
 			return indexingBulk{c.bound(b, background).newBulk()}
 		},
@@ -106,13 +109,12 @@ type compiled struct {
 	merges *viewcheck.MergeGuard
 	// logger is shared by all copies. A Runner sets it before the view runs.
 	logger *atomic.Pointer[slog.Logger]
-	losses *viewcheck.LossWatch // nil unless the view follows an aggregate
-	// warnedOfSlowRow is shared by all copies.
-	warnedOfSlowRow *atomic.Bool
-	// onlyAggregates is set if every fold comes from [StateOf] or [OnAll].
-	onlyAggregates bool
-	// exact leaves states unnormalized, and keepsGone ignores Gone; see [compiled.asAggregate].
-	exact, keepsGone bool
+	// warnedOfSlowRow and loggedLoss are shared by all copies.
+	warnedOfSlowRow, loggedLoss *atomic.Bool
+	// exact is set if every fold comes from [StateOf] or [OnAll] of one category. keepsGone is set if its state then also
+	// outlives a row that Gone deletes. skipsChecks is set by [compiled.unchecked].
+	exact, keepsGone, skipsChecks bool
+	sharing                       *roundtrip.Sharing // nil unless exact is set
 	// keySlice and stateSlice are the types of a slice of [mapping.Key] values, and of a slice of S.
 	keySlice, stateSlice reflect.Type
 
@@ -138,7 +140,7 @@ func (c *compiled) in(tenants bool) *compiled {
 func (v *untypedView) compile() (*compiled, error) {
 	c := &compiled{
 		view: v, folds: map[reflect.Type][]*untypedFold{},
-		logger: new(atomic.Pointer[slog.Logger]), warnedOfSlowRow: new(atomic.Bool),
+		logger: new(atomic.Pointer[slog.Logger]), warnedOfSlowRow: new(atomic.Bool), loggedLoss: new(atomic.Bool),
 		keySlice: reflect.SliceOf(mapping.KeyType(v.keyType())), stateSlice: reflect.SliceOf(v.stateType()),
 	}
 	errs := []error{checkName(v.name, v.version)}
@@ -162,8 +164,11 @@ func (v *untypedView) compile() (*compiled, error) {
 	}
 	if errors.Join(errs...) == nil && v.followsAggregate() {
 		c.filter = newCategoryFilter(v.folds, catalog)
-		c.losses = viewcheck.NewLossWatch(v.name, v.stateType())
-		c.onlyAggregates = len(c.filter.anywhere) == 0
+		c.exact = len(c.filter.categories) == 1 && len(c.filter.anywhere) == 0
+	}
+	if c.exact {
+		c.keepsGone = v.holdsState() && v.gone != nil
+		c.sharing = roundtrip.NewSharing(v.stateType())
 	}
 	c.table, err = v.table()
 	if err == nil && v.holdsState() {
@@ -216,6 +221,7 @@ func (v *untypedView) replay(events iter.Seq2[eventstore.RecordedEvent, error], 
 		}
 	}
 	err = c.replay(chunk, rows, nil)
+	c.settle(rows)
 	byKey := valueAt(result)
 	byKey.Set(reflect.MakeMapWithSize(byKey.Type(), len(rows)))
 	for k, state := range rows {
@@ -246,7 +252,7 @@ func (c *compiled) replay(events []eventstore.RecordedEvent, rows map[rowKey]any
 	}
 	for i, k := range p.keys {
 		switch r := &p.rows[i]; {
-		case r.gone:
+		case r.gone && !c.keepsGone:
 			delete(rows, k)
 		case r.lastEvent == 0: // not selected
 		case r.stored:

@@ -15,13 +15,8 @@ import (
 // shortcut: it is copied once, and its large parts are normalized only after its last event of the batch. If that shows
 // that the shortcut may have mattered, the events are folded again from the copy, without it.
 
-const (
-	// shortcutSteps is the number of remaining folds that repays the copy.
-	shortcutSteps = 4
-	// largeRow is the size in bytes above which the row of an aggregate takes the shortcut. It is measured after every
-	// sizeInterval folds.
-	largeRow, sizeInterval = 4 << 10, 16
-)
+// shortcutSteps is the number of remaining folds that repays the copy.
+const shortcutSteps = 4
 
 // shortcut holds what is needed to fold a row again.
 type shortcut struct {
@@ -54,11 +49,12 @@ func (p *viewPlan) fold() error {
 
 func (p *viewPlan) foldEvent(steps []step) (err error) {
 	defer consumer.Recover(&err, "projection: a fold of view ", p.c.view.name)
-	severalRows := false
 	for i := range steps {
 		s := &steps[i]
 		r := &p.rows[s.key]
-		if r.lastEvent == 0 && r.existed() && !p.c.exact && !r.small {
+		if p.c.exact {
+			p.beginExactStep(r)
+		} else if r.lastEvent == 0 && r.existed() && !r.small {
 			if err := r.markNormalized(p.c.table.Values); err != nil {
 				return err
 			}
@@ -66,20 +62,16 @@ func (p *viewPlan) foldEvent(steps []step) (err error) {
 		if r.shortcut != nil {
 			r.shortcut.steps = append(r.shortcut.steps, *s)
 		}
-		if s.fold.isState && p.c.view.gone != nil && (r.gone || r.lastEvent == 0 && !r.existed() && s.event.Version > 1) {
-			p.c.losses.SeeRevival()
-		}
 		s.fold.apply(&s.decoded, s.given, r.state)
 		r.lastEvent = s.index + 1
 		r.small = false
-		severalRows = severalRows || s.key != steps[0].key
 	}
 	for i := range steps {
 		r := &p.rows[steps[i].key]
 		r.steps--
 		switch {
-		case p.c.exact && !severalRows: // several rows may share the memory of the event, which only normalizing separates
-			p.c.applyGone(r)
+		case p.c.exact:
+			err = p.endExactStep(r)
 		case r.shortcut != nil:
 			err = p.endStepInShortcut(r)
 		default:
@@ -91,7 +83,6 @@ func (p *viewPlan) foldEvent(steps []step) (err error) {
 		if r.steps == 0 {
 			r.docs = nil
 			r.shortcut = nil
-			r.unmeasured = 0
 		}
 	}
 	return nil
@@ -105,15 +96,7 @@ func (p *viewPlan) endStep(r *row) error {
 	}
 	r.small = !p.pass.Recorded
 	p.c.applyGone(r)
-	if r.gone || r.thorough || r.steps < shortcutSteps || p.c.exact {
-		return nil
-	}
-	large := p.pass.HasLarge
-	if p.c.onlyAggregates {
-		large = r.unmeasured == 0 && wire.HeapSize(valueAt(r.state)) > largeRow
-		r.unmeasured = (r.unmeasured + 1) % sizeInterval
-	}
-	if !large {
+	if r.gone || r.thorough || r.steps < shortcutSteps || !p.pass.HasLarge {
 		return nil
 	}
 	copied := row{state: roundtrip.Copy(valueAt(r.state)).Addr().Interface()}
@@ -121,14 +104,11 @@ func (p *viewPlan) endStep(r *row) error {
 	return p.c.normalize(&copied, &wire.Pass{Copies: true})
 }
 
-// endStepInShortcut normalizes the small parts of a row, or all of it after its last step. An aggregate's fold is written
-// for states that nothing normalizes, so all of its row waits.
+// endStepInShortcut normalizes the small parts of a row, or all of it after its last step.
 func (p *viewPlan) endStepInShortcut(r *row) error {
-	if r.steps == 0 || !p.c.onlyAggregates {
-		p.pass = wire.Pass{SkipsLarge: r.steps > 0}
-		if err := p.c.normalize(r, &p.pass); err != nil || p.pass.Late {
-			return p.undoShortcut(r)
-		}
+	p.pass = wire.Pass{SkipsLarge: r.steps > 0}
+	if err := p.c.normalize(r, &p.pass); err != nil || p.pass.Late {
+		return p.undoShortcut(r)
 	}
 	p.c.applyGone(r)
 	return nil
@@ -158,8 +138,8 @@ func (p *viewPlan) undoShortcut(r *row) error {
 }
 
 func (c *compiled) applyGone(r *row) {
-	r.gone = c.view.gone != nil && !c.keepsGone && c.view.gone(r.state)
-	if r.gone {
+	r.gone = c.view.gone != nil && c.view.gone(r.state)
+	if r.gone && !c.keepsGone {
 		valueAt(r.state).SetZero()
 	}
 }
@@ -167,17 +147,10 @@ func (c *compiled) applyGone(r *row) {
 // normalize sets the state of r to the value that the table would return.
 func (c *compiled) normalize(r *row, pass *wire.Pass) error {
 	state, columns := valueAt(r.state), c.table.Values
-	pass.Compares = c.losses != nil && !pass.Copies
-	if pass.Compares && !pass.SkipsLarge {
-		c.losses.SeeState(r.state)
-	}
 	for i := range columns {
 		if err := columns[i].NormalizeWith(state, r.doc(columns, i), pass); err != nil {
 			return c.view.explainValue(err, &columns[i], state)
 		}
-	}
-	if pass.Compares {
-		c.losses.SeeChanges(pass.Changes)
 	}
 	return nil
 }

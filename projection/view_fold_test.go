@@ -54,13 +54,14 @@ func TestLargeRowsAreSearchedOncePerBatch(t *testing.T) {
 	for n := range int64(events) {
 		log = append(log, eventstore.RecordedEvent{EventData: encode(t, added{n})[0], Stream: stream("a")})
 	}
-	for _, v := range []View[string, large]{ordinary, viewOfState(evolve)} {
+	// An ordinary view encodes the row after the first event, and then what has changed. A state view encodes it after the last.
+	for want, v := range map[int64]View[string, large]{2 * (elements + 1): ordinary, 2 * elements: viewOfState(evolve)} {
 		c, err := v.compile()
 		livetest.Check(t, err)
 		before := meteredEncodings.Load()
 		livetest.Check(t, c.replay(log, map[rowKey]any{}, nil))
-		if n := meteredEncodings.Load() - before; n != 2*(elements+1) {
-			t.Errorf("%s: %d encodings, want %d", v.Name, n, 2*(elements+1))
+		if n := meteredEncodings.Load() - before; n != want {
+			t.Errorf("%s: %d encodings, want %d", v.Name, n, want)
 		}
 	}
 }
@@ -137,30 +138,6 @@ func TestStateViewKeepsEmptyCollections(t *testing.T) {
 	report, err := admin.New(w.pool, "").Verify(t.Context(), v.Name, nil)
 	if found := w.audit(v); err != nil || report.Different > 0 || len(found) > 0 {
 		t.Errorf("got the report %+v (error %v) and the findings %v, want no difference", report, err, found)
-	}
-}
-
-func TestStateViewNamesFieldsThatShareMemory(t *testing.T) {
-	t.Parallel()
-	type game struct {
-		Rounds  []int
-		Current *int
-	}
-	v := viewOfState(func(g game, _ added) game {
-		if g.Current == nil {
-			rounds := []int{0}
-			return game{rounds, &rounds[0]}
-		}
-		*g.Current++
-		return g
-	})
-	w, log := newFixture(t, v), new(livetest.LogBuffer)
-	w.append("a", added{})
-	livetest.Check(t, w.runner(Config{Logger: log.Logger()}, v).CatchUp(t.Context(), w.append("b", added{}, added{})))
-	for _, text := range []string{log.String(), fmt.Sprint(w.audit(v))} {
-		if strings.Count(text, "Current and Rounds share memory") != 1 || !strings.Contains(text, "by an index") {
-			t.Errorf("want both fields once, with the remedy, in:\n%s", text)
-		}
 	}
 }
 

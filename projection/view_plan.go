@@ -37,6 +37,7 @@ type viewPlan struct {
 	pass            wire.Pass // reused for each step
 	// streamRows may hold the index of the row that has the stream ID of each event that is being added, or else -1.
 	streamRows []int
+	details    versions.Details // zero unless the view is exact
 }
 
 // step is one call of a fold. key is an index into the plan, and part numbers the parts of a split event.
@@ -49,18 +50,18 @@ type step struct {
 
 // row is the state of one key while a batch is folded.
 type row struct {
-	state      any            // a *S
-	stored     bool           // the table has the row
-	gone       bool           // the row is deleted as of its latest event
-	folded     bool           // an earlier page of a [bulkFold] has changed the state
-	thorough   bool           // it takes no shortcut
-	small      bool           // it has been normalized since its last fold, and none of its documents needs a node in docs
-	unmeasured uint8          // folds since its size was measured
-	lastEvent  int            // 1 + the index of its latest event, or 0
-	steps      int            // folds still to run
-	docs       []wire.DocNode // by column
-	shortcut   *shortcut      // nil unless it takes one
-	unique     *uniqueValues  // nil unless it was loaded from a table with a unique index
+	state     any            // a *S
+	stored    bool           // the table has the row
+	gone      bool           // the row is deleted as of its latest event
+	folded    bool           // an earlier page of a [bulkFold] has changed the state
+	thorough  bool           // it takes no shortcut
+	small     bool           // it has been normalized since its last fold, and none of its documents needs a node in docs
+	lastEvent int            // 1 + the index of its latest event, or 0
+	steps     int            // folds still to run
+	docs      []wire.DocNode // by column
+	shortcut  *shortcut      // nil unless it takes one
+	lossy     *lossyRow      // nil unless the view is exact, and the table cannot keep all of state
+	unique    *uniqueValues  // nil unless it was loaded from a table with a unique index
 }
 
 // newRows returns n rows with zero states, which are allocated together.
@@ -267,10 +268,14 @@ func (p *viewPlan) Load(b *pgx.Batch) {
 		}
 		return p.c.table.ExplainNarrowColumn(rows.Err())
 	})
+	p.queueDetails(b)
 }
 
-// Apply only queues statements on b, and does not use the transaction.
-func (p *viewPlan) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
+// Apply only reads with the transaction, and queues its writes on b.
+func (p *viewPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	if err := p.restoreStates(ctx, tx, p.steps, 0); err != nil {
+		return err
+	}
 	if err := p.fold(); err != nil {
 		return err
 	}
@@ -292,6 +297,7 @@ func (p *viewPlan) changes() (upserts, gone []int) {
 }
 
 func (p *viewPlan) write(b *pgx.Batch, upserts, gone []int) error {
+	p.queueLoss(b)
 	if len(gone) > 0 {
 		args, _, err := p.c.table.Keys.Args(len(gone), func(i int) reflect.Value { return p.keyAt(gone[i]) })
 		if err != nil {
@@ -306,7 +312,7 @@ func (p *viewPlan) write(b *pgx.Batch, upserts, gone []int) error {
 	if err != nil {
 		return err
 	}
-	values, bad, err := p.c.table.Values.Args(len(upserts), func(i int) reflect.Value { return p.stateAt(upserts[i]) })
+	values, bad, err := p.c.table.Values.Args(len(upserts), func(i int) reflect.Value { return p.storedAt(upserts[i]) })
 	if err != nil {
 		return &consumer.EventError{Index: p.rows[upserts[bad]].lastEvent - 1, Err: err}
 	}

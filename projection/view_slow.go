@@ -20,7 +20,7 @@ const (
 // warnIfSlow is called after the folds of a batch.
 func (p *viewPlan) warnIfSlow(took time.Duration) {
 	c := p.c
-	if c.onlyAggregates || len(p.steps) < slowSteps || took < time.Duration(len(p.steps))*slowFold || c.warnedOfSlowRow.Load() {
+	if c.exact || len(p.steps) < slowSteps || took < time.Duration(len(p.steps))*slowFold || c.warnedOfSlowRow.Load() {
 		return
 	}
 	isLarge := func(r row) bool { return r.lastEvent > 0 && wire.HeapSize(valueAt(r.state)) > slowRow }

@@ -73,7 +73,7 @@ func (s *site) run(ctx context.Context, o order) (usage, error) {
 	before, beforeErr := serverTime(s.Postmaster)
 	u, err := p.Ask(o)
 	after, afterErr := serverTime(s.Postmaster)
-	if o.Version > 1 && !o.OnlyStart {
+	if o.Version > 1 && !o.OnlyStart && !o.OnlyMigrate {
 		fmt.Printf("    %.2f s, process %.2f s, server %.2f s, %.0f MiB\n", u.Elapsed.Seconds(), u.Processor.Seconds(), (after - before).Seconds(), u.PeakMiB)
 	}
 	u.Processor += after - before

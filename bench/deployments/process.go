@@ -37,6 +37,8 @@ type order struct {
 	ByHand  bool
 	// KeepEpoch is the whole job: it declares that a copied database is complete.
 	KeepEpoch bool
+	// OnlyMigrate ends the job when Migrate has returned.
+	OnlyMigrate bool
 	// OnlyStart ends the job when Run has called its task.
 	OnlyStart bool
 	// Commands are sent until the switch.
@@ -101,8 +103,8 @@ func (o order) carryOut(ctx context.Context) (u usage, _ error) {
 	}
 	app := o.newApp(pool)
 	defer app.Close()
-	if err := app.Migrate(ctx); err != nil {
-		return u, err
+	if err := app.Migrate(ctx); err != nil || o.OnlyMigrate {
+		return usage{Elapsed: time.Since(began)}, err
 	}
 	err = app.Run(ctx, func(ctx context.Context) (err error) {
 		switch {

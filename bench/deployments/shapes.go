@@ -88,11 +88,11 @@ func (s Shape) views(version int, poison int64) (views []projection.Definition) 
 		case Lists:
 			views = append(views, statements(name, version))
 		default:
-			views = append(views, projection.View[string, totals]{Name: name, Version: version, Events: events, Folds: []projection.Fold[string, totals]{
+			views = append(views, compatible(projection.View[string, totals]{Name: name, Version: version, Events: events, Folds: []projection.Fold[string, totals]{
 				projection.On(projection.ByStream, addTotals[opened](int64(i+1), poison)),
 				projection.On(projection.ByStream, addTotals[deposited](int64(i+1), poison)),
 				projection.On(projection.ByStream, addTotals[withdrawn](int64(i+1), poison)),
-			}})
+			}}))
 		}
 	}
 	return views
@@ -108,14 +108,14 @@ func addTotals[E event](factor, poison int64) func(totals, projection.Event[E]) 
 }
 
 func profiles(name string, version int) projection.Definition {
-	return projection.View[string, profile]{
+	return compatible(projection.View[string, profile]{
 		Name: name, Version: version, Events: events, Indexes: [][]string{{"cents"}}, Search: []string{"owner"},
 		Folds: []projection.Fold[string, profile]{
 			projection.On(projection.ByStream, func(p profile, e projection.Event[opened]) profile { return profile{e.Payload.Owner, p.Cents} }),
 			projection.On(projection.ByStream, addToProfile[deposited]),
 			projection.On(projection.ByStream, addToProfile[withdrawn]),
 		},
-	}
+	})
 }
 
 func addToProfile[E event](p profile, e projection.Event[E]) profile {
@@ -123,11 +123,11 @@ func addToProfile[E event](p profile, e projection.Event[E]) profile {
 }
 
 func statements(name string, version int) projection.Definition {
-	return projection.View[string, statement]{Name: name, Version: version, Events: events, Folds: []projection.Fold[string, statement]{
+	return compatible(projection.View[string, statement]{Name: name, Version: version, Events: events, Folds: []projection.Fold[string, statement]{
 		projection.On(projection.ByStream, addToStatement[opened]),
 		projection.On(projection.ByStream, addToStatement[deposited]),
 		projection.On(projection.ByStream, addToStatement[withdrawn]),
-	}}
+	}})
 }
 
 func addToStatement[E event](s statement, e projection.Event[E]) statement {

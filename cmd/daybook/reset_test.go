@@ -43,7 +43,7 @@ func newFullApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config) *daybook.A
 	apptest.RegisterOrders(app)
 	view := func(name string, version int, inline bool) projection.Definition {
 		v := apptest.StatusView(name)
-		v.Version = version
+		v.Version, v.CompatibleWith = version, version-1
 		v.Inline = inline
 		v.StoreSchema = cfg.Schema
 		v.Indexes = [][]string{{"status"}}

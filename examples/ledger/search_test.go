@@ -44,7 +44,7 @@ func TestReportsIncludeEntriesOfAnEarlierLedger(t *testing.T) {
 	t.Parallel()
 	s, pool := newShell(t)
 	entries := reports.Entries
-	entries.Version = 1
+	entries.Version, entries.CompatibleWith = 1, 0
 	entries.Search = nil
 	entries.Indexes = nil
 	app := daybook.New(pool, daybook.Config{})

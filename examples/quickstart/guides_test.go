@@ -26,6 +26,7 @@ func registerSecondVersion(app *daybook.App) {
 	}
 	app.Project(projection.View[string, Balance]{
 		Name: "balance", Version: 2, Events: Events, // the version was 1
+		CompatibleWith: 1, // Cents means the same in both
 		Folds: []projection.Fold[string, Balance]{
 			projection.On(projection.ByStream, func(b Balance, e projection.Event[Deposited]) Balance {
 				return Balance{b.Cents + e.Payload.Cents, b.Deposits + 1}

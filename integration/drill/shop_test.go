@@ -120,7 +120,7 @@ func (s shop) checkout(version int) saga.Definition {
 
 func (s shop) invoices() projection.View[string, int64] {
 	return projection.View[string, int64]{
-		Name: "invoices", Version: s.Invoices, Events: apptest.Events,
+		Name: "invoices", Version: s.Invoices, CompatibleWith: s.Invoices - 1, Events: apptest.Events,
 		Folds: []projection.Fold[string, int64]{projection.On(projection.ByStream, func(_ int64, e projection.Event[apptest.Placed]) int64 {
 			if s.has([]fault{1: foldV1Fails, 2: foldV2Fails}[s.Invoices]) {
 				panic("no tax rate")
@@ -132,7 +132,7 @@ func (s shop) invoices() projection.View[string, int64] {
 
 func (s shop) customers() projection.View[string, Customer] {
 	return projection.View[string, Customer]{
-		Name: "customers", Version: s.Customers, Events: customerEvents,
+		Name: "customers", Version: s.Customers, CompatibleWith: s.Customers - 1, Events: customerEvents,
 		Folds: []projection.Fold[string, Customer]{projection.On(projection.ByStream, func(c Customer, e projection.Event[Registered]) Customer {
 			if s.has(foldIsSlow) {
 				time.Sleep(2 * time.Second) // the fault itself

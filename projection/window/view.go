@@ -65,6 +65,7 @@ func New[S any](cfg Config[S]) *View[S] {
 			return bound
 		},
 	}
+	x.CompatibleWith = cfg.CompatibleWith
 	if cfg.OnFire == nil {
 		x.Bulk = func(schema string) consumer.Bulk { return &bulk[S]{plan: plan[S]{applier: v.bind(schema, false)}} }
 	}

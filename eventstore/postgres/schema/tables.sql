@@ -680,33 +680,36 @@ CREATE TABLE {schema}.projection_pending (
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
 
 CREATE TABLE {schema}.projection_versions (
-  consumer       text COLLATE "C" NOT NULL,
-  version        integer NOT NULL,
-  role           text NOT NULL,
-  intent         text NOT NULL DEFAULT 'auto'::text,  -- when to activate it
-  target         bigint NOT NULL DEFAULT 0,  -- it is complete from this position on; -1: CatchUp chose the position
-  home           text NOT NULL DEFAULT 'readmodels'::text,  -- the schema of the SQL views that readers use
-  tables         text[],  -- Projection.Tables; NULL for other projections
-  claimed        text[],  -- tables that a handler without Tables may write; NULL: any
-  types          text[],  -- the event types that it handles; NULL: unknown
-  added          text[] NOT NULL DEFAULT '{}'::text[],  -- those of types that some deployed code lacks; only grows
-  fields         text[],  -- of a view's jsonb columns when it was first seen; NULL: unknown
-  prepared       boolean NOT NULL DEFAULT true,  -- its tables exist
-  adopted        boolean NOT NULL DEFAULT false,  -- an earlier release installed it
-  overwritten    boolean NOT NULL DEFAULT false,  -- another version has taken its tables
-  tracked        boolean NOT NULL DEFAULT false,  -- inline: appends are queued in projection_pending
-  backfilled     bigint NOT NULL DEFAULT 0,  -- inline: the log is applied up to here; it ends at target
-  partition_rule text NOT NULL DEFAULT ''::text,  -- how the keys of a segmented view relate to partitions
-  throttle       integer NOT NULL DEFAULT 0,  -- events per second while inactive; 0: no limit
-  rate           double precision NOT NULL DEFAULT 0,  -- log positions per second, as last measured
-  problem        text NOT NULL DEFAULT ''::text,  -- why it cannot become active
-  generation     uuid NOT NULL DEFAULT gen_random_uuid(),  -- a change restarts its workers
-  seen_until     timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,  -- heartbeat of the processes that define it
-  retired_at     timestamptz,
-  on_erasure     text NOT NULL DEFAULT ''::text,
-  sources        text[] NOT NULL DEFAULT '{}'::text[],  -- the projections that its handlers were seen to read
-  writes_outside boolean NOT NULL DEFAULT false,  -- they wrote a table that a rebuild does not replace
-  forgets_in     text[],
+  consumer        text COLLATE "C" NOT NULL,
+  version         integer NOT NULL,
+  role            text NOT NULL,
+  intent          text NOT NULL DEFAULT 'auto'::text,  -- when to activate it
+  target          bigint NOT NULL DEFAULT 0,  -- it is complete from this position on; -1: CatchUp chose the position
+  home            text NOT NULL DEFAULT 'readmodels'::text,  -- the schema of the SQL views that readers use
+  tables          text[],  -- Projection.Tables; NULL for other projections
+  claimed         text[],  -- tables that a handler without Tables may write; NULL: any
+  types           text[],  -- the event types that it handles; NULL: unknown
+  added           text[] NOT NULL DEFAULT '{}'::text[],  -- those of types that some deployed code lacks; only grows
+  fields          text[],  -- of a view's jsonb columns when it was first seen; NULL: unknown
+  prepared        boolean NOT NULL DEFAULT true,  -- its tables exist
+  adopted         boolean NOT NULL DEFAULT false,  -- an earlier release installed it
+  overwritten     boolean NOT NULL DEFAULT false,  -- another version has taken its tables
+  tracked         boolean NOT NULL DEFAULT false,  -- inline: appends are queued in projection_pending
+  backfilled      bigint NOT NULL DEFAULT 0,  -- inline: the log is applied up to here; it ends at target
+  partition_rule  text NOT NULL DEFAULT ''::text,  -- how the keys of a segmented view relate to partitions
+  throttle        integer NOT NULL DEFAULT 0,  -- events per second while inactive; 0: no limit
+  rate            double precision NOT NULL DEFAULT 0,  -- log positions per second, as last measured
+  problem         text NOT NULL DEFAULT ''::text,  -- why it cannot become active
+  generation      uuid NOT NULL DEFAULT gen_random_uuid(),  -- a change restarts its workers
+  seen_until      timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,  -- heartbeat of the processes that define it
+  retired_at      timestamptz,
+  on_erasure      text NOT NULL DEFAULT ''::text,
+  sources         text[] NOT NULL DEFAULT '{}'::text[],  -- the projections that its handlers were seen to read
+  writes_outside  boolean NOT NULL DEFAULT false,  -- they wrote a table that a rebuild does not replace
+  forgets_in      text[],
+  compatible_with integer NOT NULL DEFAULT 0,
+  loses_details   boolean NOT NULL DEFAULT false,
+  corrected_by    text NOT NULL DEFAULT ''::text,
   PRIMARY KEY (consumer, version),
   CONSTRAINT projection_versions_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE,
   CONSTRAINT projection_versions_intent_check CHECK (intent = ANY (ARRAY['auto'::text, 'manual'::text, 'requested'::text, 'rejected'::text])),

@@ -82,7 +82,7 @@ func (s Summary) reversed(e projection.Event[entry.Reversed]) Summary {
 
 // Entries has a row per entry, keyed by the entry key.
 var Entries = projection.View[string, Summary]{
-	Name: "entries", Version: 2, Events: entry.Events,
+	Name: "entries", Version: 2, CompatibleWith: 1, Events: entry.Events,
 	Folds: []projection.Fold[string, Summary]{
 		projection.On(projection.ByStream, Summary.recorded),
 		projection.On(projection.ByStream, Summary.reversed),

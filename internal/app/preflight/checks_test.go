@@ -34,7 +34,7 @@ var scenarios = map[string]struct {
 }{
 	"definitions":   {testDefinitions, []string{"declared keys", "source of keys", "shared limits"}},
 	"stored events": {testStoredEvents, []string{"stored data", "stored data at start", "imported data", "unreadable events", "unclaimed names", "renames", "privacy tags"}},
-	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "replays", "merged keys", "exposed read models", "access to read models"}},
+	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "code of views", "compatible versions", "replays", "merged keys", "exposed read models", "access to read models"}},
 	"sagas":         {testSagas, []string{"saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit", "meanings of sagas"}},
 	"database":      {testDatabase, []string{"history", "restore detection", "excess privileges", "privileges", "tenancy to rehearse"}},
 	"grants":        {testGrants, []string{"open tables", "open queues", "grants of the role", "lost grants"}},
@@ -140,6 +140,11 @@ func testViews(f *fixture) {
 	var calls atomic.Int64
 	impure := f.release(withView(totalsView("totals", func(total, projection.Event[placed]) total { return total{calls.Add(100)} })))
 	f.raises(impure, "view rows", "view-differs-from-replay:totals")
+	f.raises(impure, "code of views", "view-differs-from-replay:totals")
+	raised := totalsView("totals", sum)
+	raised.Version = 2
+	f.raises(f.release(withView(raised)), "compatible versions", "CompatibleWith: 1")
+	f.passes(same, "code of views", "compatible versions")
 	for _, c := range []*Checker{same, impure} {
 		c.CheckReplays(replaycheck.NewChecker(func(replaycheck.Fault) {}), f.Pool)
 	}

@@ -44,7 +44,7 @@ func (c *Checker) Watch(ctx context.Context, target Target, workers *service.Poo
 		reviewed := time.Now()
 		// Stop waiting after a rebuild, so that `daybook status` does not warn about a view that has been corrected.
 		due := time.Now().Add(backoff.Jitter(reviewInterval))
-		for backoff.Sleep(ctx, rebuildPoll) && time.Now().Before(due) && !c.viewAudits.Rebuilt(ctx, in.Pool, views) {
+		for backoff.Sleep(ctx, rebuildPoll) && time.Now().Before(due) && !followViews(ctx, in, views) {
 			c.followErasures(ctx, in, &erasures, time.Now())
 			if c.incident.Load() && time.Since(reviewed) >= incidentPoll {
 				c.review(ctx, in, c.due(onReview))

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/projection"
 )
 
 // checkDeclaredKeys refuses the keys that merge different registered aggregates.
@@ -36,11 +38,7 @@ func checkStoredKeys(ctx context.Context, in input, _ *outcome) error {
 
 // auditViews compares a few rows of each view and window with a replay.
 func auditViews(ctx context.Context, in input) ([]Finding, error) {
-	projections := in.Program.Inline
-	if in.Program.ConsumesWholeLog() {
-		projections = in.Program.Projections()
-	}
-	subjects, err := wiring.InspectAll(projections)
+	subjects, err := wiring.InspectAll(auditable(in.Program))
 	if err != nil {
 		return nil, err
 	}
@@ -53,4 +51,29 @@ func auditViews(ctx context.Context, in input) ([]Finding, error) {
 		defer end()
 	}
 	return in.viewAudits.Run(ctx, viewcheck.Log{Pool: in.Pool, SafeHead: in.Store.SafeHead}, subjects)
+}
+
+// auditable returns the projections that receive the events of the log unchanged, so that a replay gives their rows.
+func auditable(program *wiring.Program) []projection.Definition {
+	if program.ConsumesWholeLog() {
+		return program.Projections()
+	}
+	return program.Inline
+}
+
+// followViews rebuilds the views whose rows are wrong, unless that is accepted. It reports whether they need another audit.
+func followViews(ctx context.Context, in input, views []viewcheck.Subject) bool {
+	if in.viewAudits.Rebuilt(ctx, in.Pool, views) {
+		return true
+	}
+	if in.workers == nil || !in.RunsProjections {
+		return false
+	}
+	due, err := in.viewAudits.Correct(ctx, in.Pool, in.Logger, slices.DeleteFunc(slices.Clone(views), func(s viewcheck.Subject) bool {
+		return s.NewSample == nil || in.accepts(viewcheck.Differs, s)
+	}))
+	if err != nil && ctx.Err() == nil {
+		in.Logger.Warn("daybook: cannot rebuild a view whose rows differ from a replay", "error", ExplainDenied(err).Error())
+	}
+	return due
 }

@@ -32,6 +32,7 @@ type program struct {
 	inlineView      bool // the view of balances is inline
 	fromLog         bool // that view has FromLog
 	sharedIDs       bool // that view has SharedIDs
+	ignoreDetails   bool
 	stateView       bool // that view has the folds of the aggregate, and can be searched and queried by tag
 	pastLoads       bool // a handler loads the payees as of each payroll
 	frozenWindow    bool // a window with Freeze counts the payrolls
@@ -179,7 +180,7 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, FromLog: p.fromLog, SharedIDs: p.sharedIDs, Events: events, Folds: folds}
 	if p.stateView {
 		b.balances.Events = nil
-		b.balances.Folds = stateFolds
+		b.balances.Folds, b.balances.IgnoreDetails = stateFolds, p.ignoreDetails
 		b.balances.Search = []string{"last"}
 		b.balances.Indexes = [][]string{{"tags[]"}}
 	}

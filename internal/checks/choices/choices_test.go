@@ -47,6 +47,7 @@ var choices = []choice{
 	{name: "inline handler", apply: func(p *program) { p.inlineHandler = true },
 		off: speedups{ability.SharedCommits, ability.LocalSteps}, cause: "inline"},
 	{name: "searched state view", apply: func(p *program) { p.stateView = true }},
+	{name: "state view that ignores details", apply: func(p *program) { p.stateView, p.ignoreDetails = true, true }},
 	{name: "handler that loads", apply: func(p *program) { p.pastLoads = true }},
 	{name: "frozen window", apply: func(p *program) { p.frozenWindow = true }},
 	{name: "middleware", apply: func(p *program) { p.Middleware = append(p.Middleware, passOn) },

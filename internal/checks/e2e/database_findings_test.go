@@ -52,7 +52,7 @@ func TestExposedTablesAreReported(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool, moved := pgtest.New(t), apptest.StatusView("status")
-	moved.Version, moved.Schema = 2, "reports"
+	moved.Version, moved.CompatibleWith, moved.Schema = 2, 1, "reports"
 	livetest.Check(t, apptest.New(t, pool, func(app *daybook.App) { app.Project(apptest.StatusView("status")) }).Migrate(t.Context()))
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { app.Project(moved) }))
 	livetest.Check(t, apptest.WaitIdle(t, app))

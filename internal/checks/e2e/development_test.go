@@ -111,7 +111,7 @@ func running(definitions ...saga.Definition) func(*daybook.App) {
 
 // orderRows has a row for each order, which row computes from its amount.
 func orderRows[S any](version int, inline bool, row func(cents int64) S) projection.View[string, S] {
-	return projection.View[string, S]{Name: "amounts", Version: version, Inline: inline, Events: apptest.Events, Folds: []projection.Fold[string, S]{
+	return projection.View[string, S]{Name: "amounts", Version: version, CompatibleWith: version - 1, Inline: inline, Events: apptest.Events, Folds: []projection.Fold[string, S]{
 		projection.On(projection.ByStream, func(_ S, e projection.Event[apptest.Placed]) S { return row(e.Payload.Cents) }),
 	}}
 }

@@ -60,7 +60,7 @@ var (
 func emailOf(person string) string { return "PII-7f3a-" + person + "@example.com" }
 
 func cardView(name string, version int, inline bool) projection.View[string, Card] {
-	return projection.View[string, Card]{Name: name, Version: version, Inline: inline, Events: cardEvents, Folds: []projection.Fold[string, Card]{
+	return projection.View[string, Card]{Name: name, Version: version, CompatibleWith: version - 1, Inline: inline, Events: cardEvents, Folds: []projection.Fold[string, Card]{
 		projection.On(projection.ByStream, foldCard),
 	}}
 }

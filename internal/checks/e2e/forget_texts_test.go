@@ -122,7 +122,7 @@ func TestDeleteStreamRedactsTheErrorOfAStoppedBuild(t *testing.T) {
 	livetest.Check(t, app.WaitIdle(fx.longContext()))
 
 	broken := noteView("total", false, func(e projection.Event[Noted]) string { panic(e.Payload.Text) })
-	broken.Version = 2
+	broken.Version, broken.CompatibleWith = 2, 1
 	next := daybook.New(fx.pool, daybook.Config{Logger: slog.New(slog.DiscardHandler), Projections: projection.Config{OnFailure: projection.Stop, Attempts: 1}})
 	t.Cleanup(next.Close)
 	next.Project(broken)

@@ -47,7 +47,7 @@ func TestRollbackPastARenamedEventIsReported(t *testing.T) {
 			t.Parallel()
 			pool := pgtest.New(t)
 			old, next := tabView("tabs", oldTabEvents, tabFold[chargedV1]()), tabView("tabs", newTabEvents, tabFold[charged]())
-			old.Inline, next.Inline, next.Version = inline, inline, 2
+			old.Inline, next.Inline, next.Version, next.CompatibleWith = inline, inline, 2, 1
 			app, stop := runRelease(t, pool, old)
 			appendTab(t, app.Store(), "1", encodeTab(t, oldTabEvents, chargedV1{1}))
 			livetest.Check(t, apptest.WaitIdle(t, app))

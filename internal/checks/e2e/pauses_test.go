@@ -108,7 +108,7 @@ func TestPausedProjectionStaysPausedInANewVersion(t *testing.T) {
 	pool := pgtest.New(t)
 	release := func(version, segments int) *daybook.App {
 		view := apptest.StatusView("status")
-		view.Version = version
+		view.Version, view.CompatibleWith = version, version-1
 		view.Segments = segments
 		app := apptest.New(t, pool, func(app *daybook.App) {
 			apptest.RegisterOrders(app)

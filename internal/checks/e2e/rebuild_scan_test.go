@@ -38,7 +38,7 @@ func newTotalsApp(t *testing.T, pool *pgxpool.Pool, version int, pass func(view 
 	app := daybook.New(pool, scanConfig(t))
 	t.Cleanup(app.Close)
 	for _, name := range scannedViews {
-		app.Project(projection.View[string, apptest.Order]{Name: name, Version: version, Events: apptest.Events, Folds: []projection.Fold[string, apptest.Order]{
+		app.Project(projection.View[string, apptest.Order]{Name: name, Version: version, CompatibleWith: version - 1, Events: apptest.Events, Folds: []projection.Fold[string, apptest.Order]{
 			projection.On(projection.ByStream, func(o apptest.Order, e projection.Event[apptest.Placed]) apptest.Order {
 				pass(name, e.Position)
 				o.Cents += e.Payload.Cents

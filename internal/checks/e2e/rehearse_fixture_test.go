@@ -75,7 +75,7 @@ func capSale(r tillRow, e projection.Event[tillRung]) tillRow {
 }
 
 func tillView[S any](name string, version int, fold func(S, projection.Event[tillRung]) S) projection.View[string, S] {
-	return projection.View[string, S]{Name: name, Version: version, Events: saleEvents, Folds: []projection.Fold[string, S]{
+	return projection.View[string, S]{Name: name, Version: version, CompatibleWith: version - 1, Events: saleEvents, Folds: []projection.Fold[string, S]{
 		projection.On(projection.ByStream, fold),
 	}}
 }

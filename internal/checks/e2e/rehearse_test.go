@@ -107,10 +107,10 @@ func TestRehearseChanges(t *testing.T) {
 	})
 	t.Run("new field of a document", func(t *testing.T) {
 		report := next(t, func(r *tillRelease) {
-			r.views[2] = tillView("notes", 1, func(n longerNotes, e projection.Event[tillRung]) longerNotes {
+			r.views[2] = tillView("notes", 2, func(n longerNotes, e projection.Event[tillRung]) longerNotes {
 				return longerNotes{longerNote{"sold", max(n.Last.Stars, int(e.Payload.Cents/tillLarge))}}
 			})
-		}, "rows-change:notes")
+		})
 		wantPart(t, report, "view notes", 12, largeTills...)
 	})
 	t.Run("new parts", func(t *testing.T) {

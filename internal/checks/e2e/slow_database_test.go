@@ -126,7 +126,7 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 	previous := apptest.New(t, direct, register)
 	livetest.Check(t, previous.Migrate(t.Context()))
 	apptest.PlaceOrder(t, previous, "1")
-	views[0].Version = 2
+	views[0].Version, views[0].CompatibleWith = 2, 1
 	livetest.Check(t, apptest.New(t, direct, register).Migrate(t.Context()))
 
 	var log livetest.LogBuffer

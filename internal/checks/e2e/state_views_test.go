@@ -1,8 +1,6 @@
 package e2e_test
 
 import (
-	"errors"
-	"fmt"
 	"reflect"
 	"strings"
 	"testing"
@@ -127,7 +125,7 @@ func (c lossyCrate) evolve(event any) lossyCrate {
 	}
 }
 
-func TestStateViewReportsWhatRowsLose(t *testing.T) {
+func TestStateViewEqualsLoadAlthoughRowsLoseDetails(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	typ := aggregate.Define("crate", lossyCrate.evolve, crateScans)
@@ -146,17 +144,14 @@ func TestStateViewReportsWhatRowsLose(t *testing.T) {
 	decideEach(ctx, t, crates, "2", crateScan, crateScan)
 	livetest.Check(t, apptest.WaitIdle(t, app))
 
-	found, err := app.Findings(t.Context())
-	if err != nil || len(found) != 2 {
-		t.Fatalf("the findings are %v (error %v), want one for each view", found, err)
+	wantFindingIDs(t, app)
+	const rows = "SELECT (SELECT string_agg(key || '=' || value, ' ') FROM readmodels.gone_v1) || ' ' || scale || ' ' || unlabelled FROM readmodels.lossy_v1 WHERE key = '2'"
+	if got := livetest.QueryValue[string](t, pool, rows); got != "2=2 -2 true" {
+		t.Errorf("the rows are %s, want the second event to have seen the whole state", got)
 	}
-	for _, f := range found {
-		apptest.WantError(t, errors.New(f.Cause), "1 of 2 sampled rows differ from the fold of their aggregate")
-	}
-	for view, want := range map[string]string{"gone": `[{["acme", "2"] missing []}]`, "lossy": `[{["acme", "2"] changed [hour scale unlabelled]}]`} {
-		report, err := admin.New(pool, "").Verify(t.Context(), view, nil)
-		if got := fmt.Sprint(report.Differences); err != nil || got != want {
-			t.Errorf("the differences of %s are %s (error %v), want %s", view, got, err, want)
+	for _, view := range []string{"gone", "lossy"} {
+		if report, err := admin.New(pool, "").Verify(t.Context(), view, nil); err != nil || report.Different > 0 {
+			t.Errorf("the differences of %s are %v (error %v)", view, report.Differences, err)
 		}
 	}
 	wantProblems(t.Context(), t, apptest.NewWithTenants(t, pool, register)) // deploying the same code changes no row
@@ -190,7 +185,8 @@ func TestStateViewFollowsChangesOfItsAggregate(t *testing.T) {
 			t.Errorf("the row counts %d events, want 2 with that of the new type", got)
 		}
 		wantProblems(t.Context(), t, apptest.New(t, pool, release(10, more)), "rows-change:counts")
-		wantFindingIDs(t, apptest.Start(t, apptest.New(t, pool, release(10, more))), "view-differs-from-replay:counts")
+		apptest.Start(t, apptest.New(t, pool, release(10, more))) // this executable has started before
+		livetest.Until(t, pool, "the workers rebuild the view", "SELECT value = 20 FROM readmodels.counts")
 	})
 	t.Run("development", func(t *testing.T) {
 		w := newWorkbench(t)

@@ -302,7 +302,7 @@ func TestTxOfTwoReleasesFeedsARebuiltInlineView(t *testing.T) {
 	view.Name = "rebuilt"
 	old := newTxShop(t, pool, beginSQL, daybook.Config{}, func(s *txShop) { s.Project(view) })
 	apptest.PlaceOrder(t, old.App, "0")
-	view.Version++
+	view.Version, view.CompatibleWith = 2, 1
 	next := newTxShop(t, pool, beginSQL, daybook.Config{}, func(s *txShop) { s.Project(view) })
 	place := func(s *txShop, id string) {
 		tx := s.begin()

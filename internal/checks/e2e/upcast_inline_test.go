@@ -36,7 +36,7 @@ func (f inlineFixture) app(version int, events *eventstore.Catalog) *daybook.App
 	if events == oldTabEvents {
 		view.Folds[0] = tabFold[chargedV1]()
 	}
-	view.Inline, view.Version = true, version
+	view.Inline, view.Version, view.CompatibleWith = true, version, version-1
 	return apptest.New(f.T, f.pool, func(app *daybook.App) { app.Project(view) }, daybook.API)
 }
 

@@ -150,7 +150,10 @@ func TestRebuildClearsTheFindingOfAView(t *testing.T) {
 			livetest.Exec(t, pool, "DELETE FROM readmodels."+view+"_v1")
 
 			const stored = "EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%view-differs-from-replay%')"
-			apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+			accepting := daybook.New(pool, daybook.Config{Accept: []string{"view-differs-from-replay"}}) // it starts no rebuild of its own
+			t.Cleanup(accepting.Close)
+			apptest.RegisterShop(accepting)
+			apptest.Start(t, accepting)
 			livetest.Until(t, pool, "the audit finds the missing row", "SELECT "+stored)
 			livetest.Check(t, correct(t.Context(), admin.New(pool, "")))
 			livetest.Until(t, pool, "the finding is cleared", "SELECT NOT "+stored)

@@ -170,7 +170,7 @@ func (h erasureHandlers) projection(name string) projection.Projection {
 }
 
 func (v erasureView) view(name string, version int) projection.View[string, erasureMember] {
-	view := projection.View[string, erasureMember]{Name: name, Version: version, Inline: v.Inline}
+	view := projection.View[string, erasureMember]{Name: name, Version: version, CompatibleWith: version - 1, Inline: v.Inline}
 	if v.State {
 		view.Folds = projection.StateOf(erasureType)
 	} else {

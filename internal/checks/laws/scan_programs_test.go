@@ -198,7 +198,7 @@ func (p scanProgram) model(v scanSpec) map[[2]string]scanRow {
 
 // view returns a version of v. Each fold passes its result through after.
 func (v scanSpec) view(version int, after func(r scanRow, position int) scanRow) projection.View[string, scanRow] {
-	view := projection.View[string, scanRow]{Name: v.Name, Version: version, Events: scanCatalogs[v.Factor], Segments: v.Segments}
+	view := projection.View[string, scanRow]{Name: v.Name, Version: version, CompatibleWith: version - 1, Events: scanCatalogs[v.Factor], Segments: v.Segments}
 	// In generic code, On would not recognize ByStream, and a bulk would not look up the rows of a page together.
 	if v.Plains {
 		view.Folds = append(view.Folds, projection.On(projection.ByStream, scanFold(v, after, func(e scanPlain) int { return e.N })))

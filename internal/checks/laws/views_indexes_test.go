@@ -110,7 +110,7 @@ func (p indexedProgram) model() map[int]indexedRow {
 func (p indexedProgram) view(version int) projection.View[int, indexedRow] {
 	type event = projection.Event[viewsEvent]
 	return projection.View[int, indexedRow]{
-		Name: "indexed", Version: version, Events: viewsCatalog, Indexes: p.Indexes, Search: p.Search, ManualSwitch: true,
+		Name: "indexed", Version: version, CompatibleWith: version - 1, Events: viewsCatalog, Indexes: p.Indexes, Search: p.Search, ManualSwitch: true,
 		Folds: []projection.Fold[int, indexedRow]{projection.OnEach(
 			func(e event) []int { return p.keys(e.Payload.N) },
 			func(_ int, row indexedRow, e event) indexedRow { return p.fold(row, e.Payload.N) })},

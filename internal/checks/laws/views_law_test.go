@@ -45,9 +45,6 @@ func TestViewsReplayAsTheirModel(t *testing.T) {
 	check(t, 500, func(t *rapid.T) {
 		events := viewsRecorded(t, viewsDrawAppends(t))
 		for _, v := range viewsDrawProgram(t).Views {
-			if len(v.losses()) > 0 {
-				continue
-			}
 			rows, err := viewsReplay(v.view(), events)
 			if diff := cmp.Diff(v.model(t, events), rows); err != nil || diff != "" {
 				t.Errorf("%+v: error %v, -model +replay:\n%.1500s", v, err, diff)
@@ -271,7 +268,7 @@ func (w *viewsWorld) compare(rebuilt bool) {
 				livetest.Check(t, err)
 				got[row.Key] = row.State
 			}
-			if diff := cmp.Diff(want, got); diff != "" && !w.namesLosses(v) && (rebuilt || !w.reportsOrder(v)) {
+			if diff := cmp.Diff(want, got); diff != "" && (rebuilt || !w.reportsOrder(v)) {
 				t.Errorf("%+v differs without a report (rebuilt: %t): -model +view:\n%.1500s", v, rebuilt, diff)
 			}
 			if v.Kind == viewsOfState {
@@ -291,19 +288,6 @@ func (w *viewsWorld) wantLoaded(ctx context.Context, v viewsSpec, states map[str
 	}
 }
 
-// namesLosses reports whether v loses fields, and the log has each of them with a remedy.
-func (w *viewsWorld) namesLosses(v viewsSpec) bool {
-	lines := strings.Split(w.log.String(), "\n")
-	for _, field := range v.losses() {
-		if !slices.ContainsFunc(lines, func(line string) bool {
-			return strings.Contains(line, v.Name) && strings.Contains(line, field) && strings.Contains(line, "remedy=")
-		}) {
-			return false
-		}
-	}
-	return len(v.losses()) > 0
-}
-
 // reportsOrder reports whether v may fold out of log order, and has the finding for that.
 func (w *viewsWorld) reportsOrder(v viewsSpec) bool {
 	if !v.Inline || v.Kind != viewsShared {
@@ -312,16 +296,6 @@ func (w *viewsWorld) reportsOrder(v viewsSpec) bool {
 	found, err := w.app.Findings(w.t.Context())
 	livetest.Check(w.t, err)
 	return slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "view-depends-on-order:"+v.Name })
-}
-
-// losses returns the fields of a state view whose details no row can keep.
-func (v viewsSpec) losses() (fields []string) {
-	for _, name := range v.Traits {
-		if field := viewsTraits[name].loses; field != "" && v.Kind == viewsOfState {
-			fields = append(fields, field)
-		}
-	}
-	return fields
 }
 
 // model is the oracle. It folds a state view in memory, and stores and reads any other row after each event.
@@ -338,11 +312,12 @@ func (v viewsSpec) model(t rapid.TB, events []eventstore.RecordedEvent) map[stri
 			if v.Kind != viewsOfState {
 				rows[key] = rows[key].stored(t)
 			}
-			if v.gone(rows[key]) {
+			if v.Kind != viewsOfState && v.gone(rows[key]) {
 				delete(rows, key)
 			}
 		}
 	}
+	maps.DeleteFunc(rows, func(_ string, s viewsState) bool { return v.gone(s) }) // a state outlives its row
 	return rows
 }
 

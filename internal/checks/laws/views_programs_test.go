@@ -54,8 +54,8 @@ func (s *viewsState) observe(n int) { s.Digest = (31*s.Digest + n) % 1_000_003 }
 // viewsTrait is one habit of a fold.
 type viewsTrait struct {
 	apply func(s *viewsState, n int)
-	// loses is the field that a state view must name if the trait makes it differ from Load.
-	loses string
+	// lossy is set if the fold depends on a detail that no row keeps.
+	lossy bool
 }
 
 var viewsZone = time.FixedZone("east", 3600)
@@ -86,25 +86,25 @@ var viewsTraits = map[string]viewsTrait{
 			group.Counts[n%5]++
 		}
 	}},
-	"pointer into a list": {loses: "Current", apply: func(s *viewsState, n int) {
+	"pointer into a list": {lossy: true, apply: func(s *viewsState, n int) {
 		if s.Current != nil {
 			s.Current.Count++
 		}
 		s.Open = append(s.Open[max(len(s.Open)-2, 0):], viewsLine{Count: n})
 		s.Current = &s.Open[len(s.Open)-1]
 	}},
-	"shared map": {loses: "Right", apply: func(s *viewsState, n int) {
+	"shared map": {lossy: true, apply: func(s *viewsState, n int) {
 		if s.Left == nil {
 			s.Left = map[int]int{}
 			s.Right = s.Left
 		}
 		s.Left[n%3]++
 	}},
-	"zone in a column": {loses: "Local", apply: func(s *viewsState, n int) {
+	"zone in a column": {lossy: true, apply: func(s *viewsState, n int) {
 		s.observe(s.Local.Hour())
 		s.Local = time.Unix(int64(n), 0).In(viewsZone)
 	}},
-	"zone in a growing map": {loses: "Due", apply: func(s *viewsState, n int) {
+	"zone in a growing map": {lossy: true, apply: func(s *viewsState, n int) {
 		if s.Due == nil {
 			s.Due = map[int]time.Time{}
 		}
@@ -113,7 +113,7 @@ var viewsTraits = map[string]viewsTrait{
 		}
 		s.Due[len(s.Due)] = time.Unix(int64(n), 0).In(viewsZone)
 	}},
-	"scale": {loses: "Price", apply: func(s *viewsState, n int) {
+	"scale": {lossy: true, apply: func(s *viewsState, n int) {
 		s.observe(-int(s.Price.Exponent()))
 		s.Price = decimaltest.New(int64(10*n), -2)
 	}},
@@ -145,6 +145,7 @@ type viewsSpec struct {
 	Kind                    viewsKind
 	Traits                  []string
 	Inline, Deletes, Unique bool
+	IgnoreDetails           bool
 	Segments                int
 }
 
@@ -171,7 +172,7 @@ func viewsDrawProgram(t *rapid.T) viewsProgram {
 	traits := rapid.Permutation(slices.Sorted(maps.Keys(viewsTraits))).Draw(t, "traits")
 	var kept, lossy []string
 	for _, name := range traits {
-		if viewsTraits[name].loses == "" {
+		if !viewsTraits[name].lossy {
 			kept = append(kept, name)
 		} else {
 			lossy = append(lossy, name)
@@ -179,7 +180,7 @@ func viewsDrawProgram(t *rapid.T) viewsProgram {
 	}
 	cut := rapid.IntRange(1, len(lossy)-1).Draw(t, "cut")
 	p.Views = []viewsSpec{
-		{Kind: viewsOfState, Traits: kept},
+		{Kind: viewsOfState, Traits: kept, IgnoreDetails: rapid.Bool().Draw(t, "ignore details")},
 		{Kind: viewsOfState, Traits: lossy[:cut]},
 		{Kind: viewsOfState, Traits: slices.Concat(lossy[cut:], kept[:cut-1])},
 		{Kind: viewsByStream, Traits: traits[:2*cut]},
@@ -189,7 +190,7 @@ func viewsDrawProgram(t *rapid.T) viewsProgram {
 		v := &p.Views[i]
 		v.Name = fmt.Sprint("generated", i)
 		v.Inline = rapid.Bool().Draw(t, "inline")
-		v.Deletes = v.Kind != viewsOfState && rapid.Bool().Draw(t, "deletes")
+		v.Deletes = rapid.Bool().Draw(t, "deletes")
 		v.Unique = v.Kind != viewsShared && rapid.Bool().Draw(t, "unique index")
 		if !v.Inline && !v.Unique && v.Kind != viewsShared {
 			v.Segments = rapid.IntRange(1, 3).Draw(t, "segments")
@@ -236,7 +237,7 @@ func (v viewsSpec) view() projection.View[string, viewsState] {
 	view := projection.View[string, viewsState]{Name: v.Name, Version: 1, Events: viewsCatalog, Inline: v.Inline, Segments: v.Segments, Gone: v.gone}
 	switch v.Kind {
 	case viewsOfState:
-		view.Folds = projection.StateOf(v.aggregate())
+		view.Folds, view.IgnoreDetails = projection.StateOf(v.aggregate()), v.IgnoreDetails
 	case viewsByStream:
 		view.Folds = append(view.Folds, projection.On(projection.ByStream, func(s viewsState, e event) viewsState { return v.evolve(s, e.Payload) }))
 	case viewsShared:

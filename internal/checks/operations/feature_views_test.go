@@ -15,7 +15,7 @@ import (
 
 // accountView has the state of each account, and can be searched.
 func (s *shop) accountView(name string) projection.View[string, Account] {
-	return projection.View[string, Account]{Name: name, Version: s.version, Folds: projection.StateOf(accountType), Search: []string{"email", "note"}}
+	return projection.View[string, Account]{Name: name, Version: s.version, CompatibleWith: s.version - 1, Folds: projection.StateOf(accountType), Search: []string{"email", "note"}}
 }
 
 func (s *shop) balances() projection.View[string, Account] { return s.accountView("balances") }
@@ -28,7 +28,7 @@ func (s *shop) inlineBalances() projection.View[string, Account] {
 
 // deposits has the rows of all tenants in one table, by note.
 func (s *shop) deposits() projection.View[string, Account] {
-	return projection.View[string, Account]{Name: "deposits", Version: s.version, Global: true, Events: accountEvents, Folds: []projection.Fold[string, Account]{
+	return projection.View[string, Account]{Name: "deposits", Version: s.version, CompatibleWith: s.version - 1, Global: true, Events: accountEvents, Folds: []projection.Fold[string, Account]{
 		projection.On(
 			func(e projection.Event[Deposited]) string { return e.Payload.Note },
 			func(a Account, e projection.Event[Deposited]) Account { return a.Evolve(e.Payload) }),

@@ -36,7 +36,7 @@ var (
 // usage adds up units by the hour, and mails each result.
 func usage(s *shop) *window.View[int] {
 	return window.New(window.Config[int]{
-		Name: "usage", Version: s.version, Events: meterEvents, Windows: window.Tumbling(time.Hour),
+		Name: "usage", Version: s.version, CompatibleWith: s.version - 1, Events: meterEvents, Windows: window.Tumbling(time.Hour),
 		Folds: []window.Fold[int]{window.On(
 			func(e projection.Event[Metered]) (string, time.Time) { return e.Payload.Meter, e.Payload.At },
 			func(units int, e projection.Event[Metered]) (int, error) { return units + e.Payload.Units, nil })},

@@ -149,6 +149,8 @@ var upgradeSteps = []struct{ file, released, today string }{
 	{grocer + "/payouts.go", `"pay"`, `saga.Item("pay", grower)`},
 	{grocer + "/payouts.go", "", " Notifications: []string{},"},
 	{market + "/sagas.go", "", ` Notifications: []string{"charge"},`},
+	{shop + "/domain.go", "", " CompatibleWith: version - 1,"},
+	{"internal/checks/release/library/main.go", "", " CompatibleWith: version - 1,"},
 	{bank + "/domain.go", "", ", saga.HoldSecond()"},
 	{teller + "/main.go", "", ", saga.HoldSecond()"},
 	{teller + "/main.go", "", ".HoldSecond()"},

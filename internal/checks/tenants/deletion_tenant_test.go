@@ -52,7 +52,7 @@ func deletionCopy(name, tenantColumn string, declare bool) projection.Projection
 }
 
 func deletionView(name string, version int, inline, global bool) projection.View[string, deletionMember] {
-	return projection.View[string, deletionMember]{Name: name, Version: version, Inline: inline, Global: global, Events: deletionEvents,
+	return projection.View[string, deletionMember]{Name: name, Version: version, CompatibleWith: version - 1, Inline: inline, Global: global, Events: deletionEvents,
 		Folds: []projection.Fold[string, deletionMember]{projection.On(
 			func(e projection.Event[deletionJoined]) string { return e.Stream.ID },
 			func(m deletionMember, e projection.Event[deletionJoined]) deletionMember { return m.Evolve(e.Payload) })}}

@@ -20,7 +20,7 @@ func taggedMeters(version int) projection.View[string, meterTags] {
 		return meterTags{[]string{"meter", fmt.Sprint("read ", e.Payload.N)}}
 	}
 	return projection.View[string, meterTags]{
-		Name: "tagged", Version: version, Events: meterEvents, Indexes: [][]string{{"tags[]"}},
+		Name: "tagged", Version: version, CompatibleWith: version - 1, Events: meterEvents, Indexes: [][]string{{"tags[]"}},
 		Folds: []projection.Fold[string, meterTags]{projection.On(projection.ByStream, tag)},
 	}
 }

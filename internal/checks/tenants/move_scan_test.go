@@ -33,7 +33,7 @@ func TestMoveDuringAScanLeavesTheRowsOnTheTargetOnly(t *testing.T) {
 				view := apptest.StatusView(name)
 				if app.Project(view); newest == 2 {
 					view = apptest.StatusView(name)
-					view.Version = 2
+					view.Version, view.CompatibleWith = 2, 1
 					view.Folds[0] = gated
 					app.Project(view)
 				}

@@ -62,7 +62,7 @@ func withStatusViews(versions ...int) func(*daybook.App) {
 		for _, name := range []string{"status", "inline"} {
 			for _, version := range versions {
 				view := apptest.StatusView(name)
-				view.Version = version
+				view.Version, view.CompatibleWith = version, version-1
 				view.Inline = name == "inline"
 				app.Project(view)
 			}

@@ -22,7 +22,7 @@ import (
 
 func searchedMembers(name string, version int) projection.View[string, deletionMember] {
 	return projection.View[string, deletionMember]{
-		Name: name, Version: version, Inline: name == "inline", Folds: projection.StateOf(deletionType), Search: []string{"email"},
+		Name: name, Version: version, CompatibleWith: version - 1, Inline: name == "inline", Folds: projection.StateOf(deletionType), Search: []string{"email"},
 	}
 }
 

@@ -24,7 +24,7 @@ func meterLabels(version int, search ...string) projection.View[string, meterLab
 		return meterLabel{Label: fmt.Sprint("Zähler ", e.Payload.N)}
 	}
 	return projection.View[string, meterLabel]{
-		Name: "labels", Version: version, Events: meterEvents, Search: search,
+		Name: "labels", Version: version, CompatibleWith: version - 1, Events: meterEvents, Search: search,
 		Folds: []projection.Fold[string, meterLabel]{projection.On(projection.ByStream, label)},
 	}
 }

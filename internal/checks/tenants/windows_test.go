@@ -45,7 +45,7 @@ func registerMeters(app *daybook.App) {
 }
 
 func meterTotals(version int) projection.View[string, int] {
-	return projection.View[string, int]{Name: "totals", Version: version, Events: meterEvents, Folds: []projection.Fold[string, int]{
+	return projection.View[string, int]{Name: "totals", Version: version, CompatibleWith: version - 1, Events: meterEvents, Folds: []projection.Fold[string, int]{
 		projection.On(projection.ByStream, func(n int, e projection.Event[meterRead]) int { return n + e.Payload.N }),
 	}}
 }
@@ -60,7 +60,7 @@ func storeEffect(ctx context.Context, tx pgx.Tx, note string) error {
 // meterUsage sums the readings of ten minutes, and stores each firing in effects. A negative reading fails until fixed.
 func meterUsage(version int, fixed *atomic.Bool) *window.View[int] {
 	return window.New(window.Config[int]{
-		Name: "usage", Version: version, Events: meterEvents, Windows: window.Tumbling(10 * time.Minute), Late: window.Freeze, MaxJump: 1000 * time.Hour,
+		Name: "usage", Version: version, CompatibleWith: version - 1, Events: meterEvents, Windows: window.Tumbling(10 * time.Minute), Late: window.Freeze, MaxJump: 1000 * time.Hour,
 		Folds: []window.Fold[int]{window.On(
 			func(e projection.Event[meterRead]) (string, time.Time) { return e.Stream.ID, e.Payload.At },
 			func(n int, e projection.Event[meterRead]) (int, error) {

@@ -39,6 +39,24 @@ func (s Scope) Undeclared(recorded ...Entry) (problems []Problem) {
 	return problems
 }
 
+// ReadsWhole reports whether the code has every field of a recorded shape, apart from those with oldcode:"wait".
+func (s Set) ReadsWhole(e Entry) bool {
+	return !slices.ContainsFunc(s.Compare(e), func(p Problem) bool {
+		return p.Change == Newer || p.Change == Dropped && !e.Shape.waitsFor(p.path)
+	})
+}
+
+// waitsFor reports whether the field at a path has the tag oldcode:"wait".
+func (n *Node) waitsFor(path []string) bool {
+	if n == nil || len(path) == 0 {
+		return false
+	}
+	if f := n.Fields[path[0]]; f != nil {
+		return len(path) == 1 && f.OldCode == upcast.Wait || f.Node.waitsFor(path[1:])
+	}
+	return n.Elem != n && n.Elem.waitsFor(path)
+}
+
 // findUndeclared compares the fields of current with those that earlier releases have had in its place.
 func (r *reader) findUndeclared(stored []*Node, current *Node, path []string, visited map[[3]*Node]bool) {
 	stored = slices.DeleteFunc(stored, func(n *Node) bool { return n == nil || (n.Kind == Struct) != (current.Kind == Struct) })

@@ -51,6 +51,9 @@ func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() erro
 	if c.together, err = c.readTogether(ctx, scopes); err != nil {
 		return nil, fmt.Errorf("check the shapes of the new consumers: %w", err)
 	}
+	if err := c.ownWholeTypes(ctx, scopes); err != nil {
+		return nil, fmt.Errorf("read the shapes of the aggregates: %w", err)
+	}
 	for i, s := range scopes {
 		if changed[i], problems, err = c.check(ctx, s); err != nil {
 			return nil, fmt.Errorf("check the shapes of %s: %w", s.Name, err)

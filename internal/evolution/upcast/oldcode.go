@@ -76,7 +76,7 @@ func (t *Type) SetChain(c *Chain) {
 	t.Chain, t.owned = c, flag.(*atomic.Bool)
 }
 
-// Own records that an aggregate declares these types. Every catalog that has one of them then reads it in full, or
+// Own records that an aggregate declares these types, in this program or in another. Every catalog that has one of them then reads it in full, or
 // waits. Any other Go type of those events is a consumer's subset, which never waits for a field.
 func (ts Types) Own() {
 	for _, t := range ts {

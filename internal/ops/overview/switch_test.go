@@ -20,7 +20,7 @@ func TestHeldUpSwitchNamesTransaction(t *testing.T) {
 	s := system{t, pool, pool}
 	deploy := func(version int) {
 		view := apptest.StatusView("order_status")
-		view.Version = version
+		view.Version, view.CompatibleWith = version, version-1
 		apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { app.Project(view) }))
 	}
 	deploy(1)

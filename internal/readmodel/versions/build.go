@@ -72,6 +72,8 @@ type Build struct {
 	Generation   uuid.UUID // changing it restarts the build's workers
 	RetiredAt    time.Time // the Unix epoch if it was never retired
 
+	CompatibleWith int // projection.View.CompatibleWith
+
 	Kind                       registry.Kind
 	Fingerprint, State, Reason string // with Kind, read from the table consumers
 	Segments, Parked           int
@@ -172,7 +174,8 @@ func collect(rows pgx.Rows, store string) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
 		err = row.Scan(&b.Name, &b.Version, &b.Role, &b.Intent, &b.Target, &b.Backfilled, &b.Home, &b.Tables, &b.Claimed, &b.Types, &b.Added, &b.Fields,
 			&b.Prepared, &b.Adopted, &b.Overwritten, &b.UsesQueue, &b.KeyRule, &b.Problem, &b.Throttle, &b.Rate, &b.Generation, &b.RetiredAt,
-			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Checkpoint, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.FirstPending, &b.HasCheck, &b.HasVerification)
+			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Checkpoint, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.FirstPending, &b.HasCheck, &b.HasVerification,
+			&b.CompatibleWith)
 		b.Store, b.Complete, b.HasPending = store, b.Checkpoint >= b.Target, b.FirstPending > 0
 		b.Outdated = b.Outdated || b.Problem == outdatedProblem && (b.HasPending || !b.Complete)
 		return b, err
@@ -191,13 +194,14 @@ renewed AS (
 
 var listSQL = `
 SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, v.tables, v.claimed, v.types, v.added, v.fields,
-       v.prepared, v.adopted, v.overwritten, v.tracked, v.partition_rule, v.problem, v.throttle, v.rate, v.generation::text, coalesce(v.retired_at, 'epoch'),
+       v.prepared, v.adopted, v.overwritten, v.tracked, coalesce(whole ->> 'partition_rule', ''), v.problem, v.throttle, v.rate, v.generation::text, coalesce(v.retired_at, 'epoch'),
        c.kind, c.fingerprint, c.state, c.reason, s.n, coalesce(s.floor, v.backfilled), s.owners, s.outdated IS TRUE,
        v.seen_until > clock_timestamp() OR s.owners IS NOT NULL,
        (SELECT count(*) FROM {schema}.parked p WHERE p.consumer = v.consumer AND p.version = v.version),
        CASE WHEN c.kind = 'inline' THEN (SELECT coalesce(min(p.position), 0) FROM {schema}.projection_pending p WHERE p.consumer = v.consumer AND p.version = v.version) ELSE 0 END,
-       u.n > 0, u.verifies IS TRUE
+       u.n > 0, u.verifies IS TRUE, coalesce((whole ->> 'compatible_with')::int, 0)
   FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version),
+       to_jsonb(v) whole, -- Migrate also reads the schema that it is about to upgrade
        LATERAL (SELECT count(*) AS n, min(g.floor) AS floor, bool_or(g.owner = '` + registry.NeedsNewerCode + `') AS outdated,
                        array_agg(DISTINCT g.owner) FILTER (WHERE ` + registry.HasWorkerSQL("g") + `) AS owners
                   FROM {schema}.segments g WHERE g.consumer = v.consumer AND g.version = v.version) s,

@@ -30,7 +30,7 @@ func Serving(builds []Build, version int) (Build, bool) {
 		if own.Role == Building && own.Target < 0 || own.Role == Retired && own.Complete && own.keepsUpWith(active) {
 			return own, true
 		}
-		return active, found && active.Complete && hasColumns(active.Fingerprint, own.Fingerprint) && containsAll(active.Fields, own.Fields)
+		return active, found && active.Complete && own.fitsRowsOf(active) && Compatible(own, active)
 	case len(own.Tables) > 0:
 		return active, active.Complete && containsAll(active.Tables, own.Tables)
 	case own.Role == Retired && own.State == "paused" && found: // the successor has taken over its tables
@@ -82,7 +82,7 @@ SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), co
        (v.seen_until > clock_timestamp()) IS TRUE OR s.owners IS NOT NULL,
        coalesce(v.problem, ''), v.tracked IS TRUE AND v.role = 'retired'
        AND (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = c.consumer AND p.version = c.version) IS NOT NULL,
-       v.generation::text
+       v.generation::text, coalesce(v.compatible_with, 0)
   FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT min(g.floor) AS floor,
                        array_agg(g.owner) FILTER (WHERE ` + registry.HasWorkerSQL("g") + `) AS owners
@@ -94,7 +94,7 @@ func CollectServing(rows pgx.Rows) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
 		var generation uuid.NullUUID
 		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Fields, &b.Target, &b.Checkpoint,
-			&b.UsesQueue, &b.Owners, &b.Live, &b.Problem, &b.HasPending, &generation)
+			&b.UsesQueue, &b.Owners, &b.Live, &b.Problem, &b.HasPending, &generation, &b.CompatibleWith)
 		b.Generation = generation.UUID
 		b.Complete = b.Checkpoint >= b.Target
 		return b, err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -36,14 +36,18 @@ type Log struct {
 	SafeHead func(context.Context) (eventstore.Position, error)
 	// RunEvents, unless 0, replaces the limit of events per view and run.
 	RunEvents int
+	turn      time.Duration // unless 0, it replaces the limit of time
 }
 
-// Audits compares samples of views with a replay by the code of this process. It writes nothing. The zero value is
-// ready, and safe for concurrent use.
+// Audits compares samples of views with a replay by the code of this process. The zero value is ready, and safe for
+// concurrent use.
 type Audits struct {
 	once   sync.Once
 	lock   chan struct{}
 	audits map[registry.Ref]*audit
+	// shared holds the views that another executable ran at polledAt.
+	shared   []registry.Ref
+	polledAt time.Time
 }
 
 // audit is the state of one view between runs.
@@ -55,6 +59,9 @@ type audit struct {
 	// corrections is the result of [countCorrections]. recheck is set if it has changed since a difference was found.
 	corrections int64
 	recheck     bool
+	// build has the rows of tally. corrected is set once they have got their rebuild.
+	build     versions.Build
+	corrected bool
 }
 
 // Run continues the audit of each subject, and returns the findings of the last finished ones. A view is left for a
@@ -158,7 +165,7 @@ func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {
 		}
 	}
 	r := a.replay
-	finished, err := r.proceed(ctx, log.Pool, cmp.Or(log.RunEvents, runEvents))
+	finished, err := r.proceed(ctx, log.Pool, cmp.Or(log.RunEvents, runEvents), cmp.Or(log.turn, runTime))
 	if _, inFold := errors.AsType[foldError](err); inFold {
 		a.replay = nil // a page may be folded in part
 	}
@@ -169,10 +176,17 @@ func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {
 		return err
 	}
 	a.replay = nil
-	a.recheck = false
-	a.tally = r.count(s)
+	a.recheck, a.corrected = false, false
+	a.tally, a.build = r.count(s), r.Build
 	a.done = !a.hasDifference() && r.read > cheapEvents
-	return nil
+	if !a.lossy {
+		return nil
+	}
+	err = versions.RecordLoss(ctx, log.Pool, s.Ref) // an earlier release has stored such rows without that mark
+	if pgsql.Is(err, pgsql.ReadOnlyTransaction) {
+		return nil
+	}
+	return err
 }
 
 // refresh discards the results that a rebuild, a repair, a switch or an erasure has invalidated. It reports whether s
@@ -199,27 +213,18 @@ func (a *audit) refresh(ctx context.Context, db pgsql.DB, s Subject) (ready bool
 	return now.ready, nil
 }
 
+// Differs is the code of the finding that sampled rows differ from a replay.
+const Differs = "view-differs-from-replay"
+
 func (a *audit) finding(s Subject) finding.Finding {
 	f := finding.Finding{
-		Code: "view-differs-from-replay", Subject: s.Ref.Name,
-		Cause: fmt.Sprintf("projection %s: %d of %d sampled rows differ from a replay: a fold has changed or is not pure, or rows were changed by SQL",
-			s.Ref, a.different, a.compared),
-		Remedy: "raise its Version, or run `" + safetext.Command("daybook projection rebuild %s", s.Ref.Name) + "` once no older code runs",
+		Code: Differs, Subject: s.Ref.Name,
+		Cause: fmt.Sprintf("projection %s: %d of %d sampled rows differ from a replay: a fold or an upcaster has changed, a fold is not pure, "+
+			"or rows were changed by SQL", s.Ref, a.different, a.compared),
+		Remedy: "workers rebuild it once when no other executable runs it; if the difference returns, make the fold pure",
 	}
-	var causes, remedies []string
-	for _, loss := range a.losses {
-		causes = append(causes, loss.Field+" "+loss.Cause)
-		remedies = append(remedies, loss.Field+": "+loss.Remedy+"; ")
-	}
-	switch {
-	case a.lossy == a.different:
-		f.Cause = fmt.Sprintf("projection %s: %d of %d sampled rows differ from the fold of their aggregate, which depends on something that a row loses "+
-			"between events: %s", s.Ref, a.different, a.compared, cmp.Or(strings.Join(causes, "; "), "the address in a pointer, or the capacity of a slice"))
-		f.Remedy = cmp.Or(strings.Join(remedies, ""), "let the fold depend only on values; ") + "then raise its Version; `" +
-			safetext.Command("daybook projection verify %s", s.Ref.Name) + "` lists the rows and columns"
-	case len(causes) > 0:
-		f.Cause += ", or the fold depends on something that a row loses: " + strings.Join(causes, "; ")
-		f.Remedy += "; for a loss, first change the fold: " + strings.TrimSuffix(strings.Join(remedies, ""), "; ")
+	if a.build.IsInline() {
+		f.Remedy = "raise its Version, or run `" + safetext.Command("daybook projection rebuild %s", s.Ref.Name) + "` once no older code runs"
 	}
 	return f
 }

@@ -62,6 +62,7 @@ type replay struct {
 	listed         []int64
 	omitted        []string // keys whose streams are too long
 	read           int      // events so far
+	sampled        []string // the types of which an event has chosen a row
 }
 
 // scanStep limits the positions that one query passes.
@@ -112,7 +113,14 @@ func (r *replay) load(ctx context.Context, tx pgx.Tx, keys Keys, safe int64) (er
 	if err != nil {
 		return err
 	}
-	if err := r.sample.Load(ctx, tx, r.onlyApplied(first.Events)); err != nil {
+	ofEachType, err := r.firstOfEachType(ctx, tx)
+	if err != nil {
+		return err
+	}
+	for _, e := range ofEachType {
+		r.sampled = append(r.sampled, e.Type)
+	}
+	if err := r.sample.Load(ctx, tx, append(ofEachType, r.onlyApplied(first.Events)...)); err != nil {
 		if pgsql.IsMissing(err) || ctx.Err() != nil {
 			return err
 		}
@@ -128,6 +136,22 @@ func (r *replay) load(ctx context.Context, tx pgx.Tx, keys Keys, safe int64) (er
 		return errViewChanged
 	}
 	return err
+}
+
+// firstOfEachType returns the first applied event of each type and schema version, so that the sample also has the rows of
+// rare folds. It searches only both ends of a long log.
+func (r *replay) firstOfEachType(ctx context.Context, tx pgx.Tx) ([]eventstore.RecordedEvent, error) {
+	var positions []int64
+	err := tx.QueryRow(ctx, r.sql(`
+SELECT ARRAY(SELECT min(e.position) FROM `+eventlog.OfTypesSQL("e.position, e.type, e.schema_version", "$1::text[]")+` e
+              WHERE e.position > $2::bigint AND e.position <= $2::bigint + $4::bigint OR e.position > $3::bigint - $4::bigint AND e.position <= $3::bigint
+              GROUP BY e.type, e.schema_version ORDER BY 1 LIMIT $5)`),
+		r.Types, r.applied.start, r.applied.end, scanStep, SampleRows).Scan(&positions)
+	if err != nil {
+		return nil, err
+	}
+	events, err := r.log(tx).At(ctx, positions)
+	return r.onlyApplied(events), err
 }
 
 // unorderedSQL is true if the view $1, version $2, does not receive the events of different partition keys in log order.
@@ -166,11 +190,11 @@ SELECT ARRAY(SELECT key FROM found WHERE NOT fits),
 	return true, eventlog.RequireHistory(ctx, tx, r.Build.Store, r.after, r.applied.end)
 }
 
-// proceed folds about budget events, and reports whether none is left.
-func (r *replay) proceed(ctx context.Context, db pgsql.DB, budget int) (finished bool, err error) {
+// proceed folds about budget events, or for about the time limit, and reports whether none is left.
+func (r *replay) proceed(ctx context.Context, db pgsql.DB, budget int, timeLimit time.Duration) (finished bool, err error) {
 	began, limit := time.Now(), r.read+budget
 	for r.after < r.scanEnd || len(r.listed) > 0 {
-		if r.read >= limit || time.Since(began) > runTime {
+		if r.read >= limit || time.Since(began) > timeLimit {
 			return false, nil
 		}
 		events, err := r.nextPage(ctx, db, min(pageEvents, budget))
@@ -221,9 +245,9 @@ func (r *replay) onlyApplied(events []eventstore.RecordedEvent) []eventstore.Rec
 
 // tally counts the rows of a finished replay.
 type tally struct {
-	// lossy counts the different rows with Comparison.Lossy.
-	compared, different, lossy int
-	losses                     []Loss
+	compared, different int
+	lossy               bool     // see Comparison.Lossy
+	sampled             []string // as in the replay
 	// unordered counts further rows, which may have received their events out of log order. reordered counts those that differ.
 	unordered, reordered int
 }
@@ -232,16 +256,14 @@ func (t tally) hasDifference() bool { return t.different+t.reordered > 0 }
 
 // count compares the rows of a finished replay of s.
 func (r *replay) count(s Subject) (t tally) {
+	t.sampled = r.sampled
 	for _, c := range r.sample.Compare() {
+		t.lossy = t.lossy || c.Lossy
 		switch {
 		case slices.Contains(r.omitted, c.Key):
 		case !c.Shared || !r.reordered:
 			if t.compared++; c.Different {
 				t.different++
-				t.losses = c.Losses
-			}
-			if c.Lossy {
-				t.lossy++
 			}
 		case s.NewWorker != nil: // which events are late for a window always depends on their order
 			if t.unordered++; c.Different {

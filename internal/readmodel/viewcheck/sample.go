@@ -47,8 +47,8 @@ const SampleRows = 50
 
 // Sample holds a few rows as they are stored, and as a replay produces them.
 type Sample interface {
-	// Load chooses the rows and reads them. first holds the first events of the log, whose keys reveal rows that the
-	// table lacks.
+	// Load chooses the rows and reads them. first holds early events of each type, and the first events of the log. Their
+	// keys reveal rows that the table lacks.
 	Load(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) error
 	// Keys returns the chosen keys if they are strings. A key that names a stream has its stored form.
 	Keys() []string
@@ -62,10 +62,8 @@ type Comparison struct {
 	// Key is as in Sample.Keys.
 	Key       string
 	Different bool
-	// Lossy is set if the row differs only from the exact replay of a [ViewSample]. A rebuild would not change it.
+	// Lossy is set if a row of the sample does not keep all of the state of its aggregate.
 	Lossy bool
-	// Losses lists what the rows of the sample have lost of their aggregates, if this one differs.
-	Losses []Loss
 	// Shared is set if the row may have events of several partition keys, so that its value can depend on their order.
 	Shared bool
 }
@@ -76,11 +74,8 @@ type ViewSample[K comparable, S any] struct {
 	Choose func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]K, error)
 	Read   func(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) error
 	Replay func(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error
-	// ReplayExactly, unless nil, is a Replay whose states lose nothing between events. Settle turns them into rows.
-	ReplayExactly func(events []eventstore.RecordedEvent, states map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error
-	Settle        func(states map[K]S)
-	// Losses, unless nil, notes what Replay loses.
-	Losses *LossWatch
+	// Settle turns the states of Replay into rows, and reports whether one loses a detail.
+	Settle func(states map[K]S) bool
 	// Same compares two rows.
 	Same func(a, b S) bool
 	// Text returns a key as in Sample.Keys.
@@ -89,7 +84,6 @@ type ViewSample[K comparable, S any] struct {
 	keys             []K
 	origins          map[K]*origin
 	stored, replayed map[K]S
-	exact            map[K]S
 }
 
 // origin records whether a row has events of several partition keys.
@@ -105,7 +99,6 @@ func (s *ViewSample[K, S]) Load(ctx context.Context, tx pgx.Tx, first []eventsto
 		return err
 	}
 	s.origins, s.stored, s.replayed = map[K]*origin{}, map[K]S{}, map[K]S{}
-	s.exact = map[K]S{}
 	for _, key := range chosen {
 		if s.origins[key] == nil {
 			s.keys, s.origins[key] = append(s.keys, key), &origin{}
@@ -124,12 +117,6 @@ func (s *ViewSample[K, S]) Keys() (keys []string) {
 
 // Fold implements [Sample].
 func (s *ViewSample[K, S]) Fold(events []eventstore.RecordedEvent) error {
-	if s.ReplayExactly != nil {
-		chosen := func(key K, _ *eventstore.RecordedEvent) bool { return s.origins[key] != nil }
-		if err := s.ReplayExactly(events, s.exact, chosen); err != nil {
-			return err
-		}
-	}
 	return s.Replay(events, s.replayed, func(key K, e *eventstore.RecordedEvent) bool {
 		o := s.origins[key]
 		switch {
@@ -146,24 +133,12 @@ func (s *ViewSample[K, S]) Fold(events []eventstore.RecordedEvent) error {
 
 // Compare implements [Sample].
 func (s *ViewSample[K, S]) Compare() (all []Comparison) {
-	if s.ReplayExactly != nil {
-		s.Settle(s.exact)
-	}
+	lossy := s.Settle(s.replayed)
 	for _, key := range s.keys {
-		same := s.isStored(key, s.replayed)
-		lossy := same && s.ReplayExactly != nil && !s.isStored(key, s.exact)
-		c := Comparison{Key: s.Text(key), Different: !same || lossy, Lossy: lossy, Shared: s.origins[key].shared}
-		if c.Different && s.Losses != nil {
-			c.Losses = s.Losses.Losses()
-		}
-		all = append(all, c)
+		got, stored := s.stored[key]
+		want, expected := s.replayed[key]
+		same := stored == expected && (!stored || s.Same(got, want))
+		all = append(all, Comparison{Key: s.Text(key), Different: !same, Lossy: lossy, Shared: s.origins[key].shared})
 	}
 	return all
-}
-
-// isStored reports whether the table agrees with rows about a key.
-func (s *ViewSample[K, S]) isStored(key K, rows map[K]S) bool {
-	got, stored := s.stored[key]
-	want, expected := rows[key]
-	return stored == expected && (!stored || s.Same(got, want))
 }

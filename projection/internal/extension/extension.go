@@ -24,6 +24,8 @@ type Spec struct {
 	Tables            []string
 	Setup             func(context.Context, pgx.Tx) error
 
+	// CompatibleWith is that of a projection.View.
+	CompatibleWith int
 	// Err, if not nil, is the reason why the definition is invalid.
 	Err error
 	// Types lists the stored event types to read, sorted.

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -196,25 +195,14 @@ func (c *Column) normalizeField(v reflect.Value, doc *wire.DocNode, pass *wire.P
 		v.Set(wire.Detached(v))
 		field = v.Elem()
 	}
-	known := len(pass.Changes)
 	var err error
 	switch {
 	case c.IsDocument():
 		err = c.NormalizeDocument(doc, field, pass)
 	case c.Normalize != nil:
-		var before reflect.Value
-		if pass.Compares && !isStoredForm(field) {
-			before = roundtrip.Copy(field)
-		}
 		if err = c.Normalize(field); c.Nullable && errors.Is(err, wire.ErrNull) {
 			err = wire.SetNull(v)
 		}
-		if before.IsValid() {
-			pass.Compare(before, field)
-		}
-	}
-	if len(pass.Changes) > known {
-		pass.Prefix(known, c.field)
 	}
 	return c.WrapError(err)
 }

@@ -3,7 +3,6 @@ package mapping
 import (
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -29,14 +28,6 @@ func (t *Table) SameState(a, b reflect.Value) bool {
 		return t.omitting.Same(a, b)
 	}
 	return t.Values.Same(a, b)
-}
-
-// isStoredForm recognizes the most common fields of an aggregate's state that lose nothing, without copying them.
-func isStoredForm(field reflect.Value) bool {
-	if t, ok := reflect.TypeAssert[time.Time](field); ok {
-		return t.Location() == time.UTC
-	}
-	return field.Type() == reflect.TypeFor[string]()
 }
 
 // ExceedsSearch reports whether the column refuses the state v for its searched text, which may be in other columns.

@@ -162,12 +162,8 @@ func (w docWalk) normalize(p *docPlan, n *DocNode, v reflect.Value) (err error) 
 		err = w.normalize(p.parts[0], n.part(0), v.Elem())
 	default:
 		for i := 0; err == nil && i < len(p.parts); i++ {
-			known := len(w.pass.Changes)
 			if err = w.normalize(p.parts[i], n.part(i), v.Field(i)); err != nil && !errors.Is(err, errDocDepth) {
 				err = fmt.Errorf("%s: %w", p.typ.Field(i).Name, err)
-			}
-			if len(w.pass.Changes) > known {
-				w.pass.Prefix(known, "."+p.typ.Field(i).Name)
 			}
 		}
 	}

@@ -135,7 +135,7 @@ func (w docWalk) roundTripJSON(p *docPlan, v reflect.Value) error {
 	if err := decodeJSON(data, box, p.syntaxSensitive || hasNegativeZero(data)); err != nil {
 		return fmt.Errorf("%s cannot be read back: %w: give it matching marshal and unmarshal methods", p.typ, err)
 	}
-	if compares := w.late || w.pass.Compares; !compares || w.pass.Compare(v, box.Field(0)) {
+	if !w.late || roundtrip.Changed(v, box.Field(0)) {
 		w.pass.Late = w.pass.Late || w.late
 		if err := roundtrip.Lost(v, box.Field(0), roundtrip.ReadJSON); err != nil {
 			return err

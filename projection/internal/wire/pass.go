@@ -1,10 +1,6 @@
 package wire
 
-import (
-	"reflect"
-
-	"github.com/daybook-go/daybook/internal/base/roundtrip"
-)
+import "reflect"
 
 // largeLength is the length above which a [Pass] may skip a list or a map. Only elements without pointers, lists and maps
 // can wait, because others may share memory that the next fold would change.
@@ -16,8 +12,6 @@ type Pass struct {
 	Copies bool
 	// SkipsLarge leaves large maps, and all but the end of large lists, to a later pass.
 	SkipsLarge bool
-	// Compares fills Changes.
-	Compares bool
 
 	// HasLarge reports that the row has something for SkipsLarge to skip.
 	HasLarge bool
@@ -25,24 +19,6 @@ type Pass struct {
 	Recorded bool
 	// Late reports that the pass has changed an element that an earlier one skipped.
 	Late bool
-	// Changes lists what the pass has changed.
-	Changes []roundtrip.Change
-}
-
-// Compare notes how normalized differs from value, and reports whether it does.
-func (p *Pass) Compare(value, normalized reflect.Value) bool {
-	change, changed := roundtrip.Changed(value, normalized)
-	if changed {
-		p.Changes = append(p.Changes, change)
-	}
-	return changed
-}
-
-// Prefix puts step before the paths of the changes from index from on.
-func (p *Pass) Prefix(from int, step string) {
-	for i := from; i < len(p.Changes); i++ {
-		p.Changes[i].Path = step + p.Changes[i].Path
-	}
 }
 
 // collection normalizes the elements of a slice or a map.
@@ -51,7 +27,6 @@ func (w docWalk) collection(p *docPlan, n *DocNode, v reflect.Value) (err error)
 	if w.pass.Copies && elem.assignable {
 		return nil
 	}
-	defer w.pass.Prefix(len(w.pass.Changes), "[]")
 	large := elem.assignable && v.Len() > largeLength
 	w.pass.HasLarge = w.pass.HasLarge || large
 	skips := large && w.pass.SkipsLarge

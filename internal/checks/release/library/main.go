@@ -45,7 +45,7 @@ func run(ctx context.Context, action, number string) error {
 	app := daybook.New(pool, daybook.Config{Lease: 2 * time.Second})
 	defer app.Close()
 	app.Project(projection.View[string, book]{
-		Name: "books", Version: version, Events: events, Indexes: [][]string{{"pages"}}, Search: []string{"title"},
+		Name: "books", Version: version, CompatibleWith: version - 1, Events: events, Indexes: [][]string{{"pages"}}, Search: []string{"title"},
 		Folds: []projection.Fold[string, book]{
 			projection.On(func(e projection.Event[book]) string { return e.Payload.Title }, func(_ book, e projection.Event[book]) book { return e.Payload }),
 		},

@@ -66,7 +66,7 @@ func fold[E any](o order, e projection.Event[E]) order { return o.evolve(e.Paylo
 // orderView returns a view with four segments. Versions after the first must be activated by an operator.
 func orderView(name string, version int) projection.View[string, order] {
 	return projection.View[string, order]{
-		Name: name, Version: version, Events: events, Segments: 4, ManualSwitch: version > 1,
+		Name: name, Version: version, CompatibleWith: version - 1, Events: events, Segments: 4, ManualSwitch: version > 1,
 		Folds: []projection.Fold[string, order]{
 			projection.On(projection.ByStream, fold[placed]), projection.On(projection.ByStream, fold[paid]), projection.On(projection.ByStream, fold[shipped]),
 		},
