@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -59,6 +60,7 @@ func (d *Dispatcher) NextRetry() (commandType string, due time.Time) {
 func (d *Dispatcher) readNext(ctx context.Context) (next queue.Next, unread bool, err error) {
 	b := &pgx.Batch{}
 	b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+	b.Queue(pgsql.LockForReadSQL(pgsql.Tables(d.schema, "outbox", "segments", "operations", "saga_commands", "queued_commands", "command_lanes")...))
 	d.table.SetClock(b, d.clock.inTable())
 	b.Queue(d.expand(unreadSQL)).QueryRow(func(row pgx.Row) error { return row.Scan(&unread) })
 	policy := wire.HeaderRetry

@@ -150,7 +150,7 @@ func (r *run) compareType(ctx context.Context, s *sagaResult, eventType string) 
 	var events, starts []delivery
 	var event, start delivery
 	types := s.definition.StoredTypes([]string{eventType})
-	err := pgx.BeginTxFunc(ctx, r.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, r.Pool, r.snapshot(), func(tx pgx.Tx) error {
 		rows, _ := tx.Query(ctx, pgsql.Expand(shapecheck.DeliveriesSQL, r.Schema), s.machine.Name(), s.machine.Version(), r.Tenant, types, sampledDeliveries)
 		_, err := pgx.ForEachRow(rows, []any{&event.key, &event.event, &event.position, &start.event, &start.position, &event.steps}, func() error {
 			start.key = event.key

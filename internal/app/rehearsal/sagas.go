@@ -63,7 +63,7 @@ func (r *run) sagas(ctx context.Context) (parts []Part, _ error) {
 			definition: s, machine: s.Machine.(flow.Router), routes: flow.NewRouteCheck(s, r.Sagas, former), types: map[string]verdict{},
 		}
 	}
-	err := pgx.BeginTxFunc(ctx, r.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) (err error) {
+	err := pgx.BeginTxFunc(ctx, r.Pool, r.snapshot(), func(tx pgx.Tx) (err error) {
 		if r.movedStarts, err = r.locateMovedStarts(ctx, tx); err != nil {
 			return err
 		}

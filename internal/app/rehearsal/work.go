@@ -27,10 +27,16 @@ type commandResult struct {
 	cause string // why the first command is stranded
 }
 
+// snapshot returns the options of a transaction that reads instances and waiting commands.
+func (r *run) snapshot() pgx.TxOptions {
+	return pgsql.SnapshotTxOf(pgsql.Tables(r.Schema, "events", "outbox", "segments", "operations", "queued_commands", "failed_commands",
+		"sagas", "saga_commands", "saga_history", "saga_inputs", "timers")...)
+}
+
 // commands decodes every command that has yet to reach its handler.
 func (r *run) commands(ctx context.Context) (parts []Part, _ error) {
 	results := map[string]*commandResult{}
-	err := pgx.BeginTxFunc(ctx, r.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, r.Pool, r.snapshot(), func(tx pgx.Tx) error {
 		return shapecheck.EachWaitingCommand(ctx, tx, r.Schema, r.Tenant, func(c shapecheck.WaitingCommand) error {
 			if results[c.Type] == nil {
 				owner := r.Owners[names.Name{Kind: names.Command, Name: c.Type}]

@@ -157,7 +157,8 @@ func (r *run) prepare(ctx context.Context) (spans map[int64]eventlog.Span, _ err
 
 // read calls f in a transaction, which keeps the table partitions attached until f has checked them.
 func (r *run) read(ctx context.Context, f func(eventlog.Reader) error) error {
-	return pgx.BeginTxFunc(ctx, r.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
+	snapshot := pgsql.SnapshotTxOf(pgsql.Tables(r.Schema, "events", "deleted_events")...)
+	return pgx.BeginTxFunc(ctx, r.Pool, snapshot, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SELECT "+pgsql.IndexOrderSQL+", "+pgsql.CustomPlansSQL); err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
@@ -55,9 +56,15 @@ func (c *copier) copyRows(ctx context.Context, queries ...string) error {
 	})
 }
 
-// inSnapshot calls f in a read-only transaction of the source.
+// inSnapshot calls f in a read-only transaction of the source, which may read any table that a worker may.
 func (c *copier) inSnapshot(ctx context.Context, f func(source pgx.Tx) error) error {
-	tx, err := c.from.Pool.BeginTx(ctx, pgsql.SnapshotTx())
+	var tables []string
+	for _, t := range schema.Tables() {
+		if strings.HasPrefix(string(t.Worker), "SELECT") {
+			tables = append(tables, pgsql.Quote(c.from.Schema, t.Name))
+		}
+	}
+	tx, err := c.from.Pool.BeginTx(ctx, pgsql.SnapshotTxOf(tables...))
 	if err != nil {
 		return err
 	}

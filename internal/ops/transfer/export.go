@@ -234,7 +234,8 @@ func (d Database) awaitHistory(ctx context.Context) (end int64, err error) {
 
 // exportKeys writes the root keyset and the subjects' keys from one snapshot, so that a rotation cannot separate them.
 func (d Database) exportKeys(ctx context.Context, records *json.Encoder, tenants []tenantState) (count int64, err error) {
-	err = pgx.BeginTxFunc(ctx, d.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
+	snapshot := pgsql.SnapshotTxOf(pgsql.Tables(d.Schema, "keyring", "subject_keys")...)
+	err = pgx.BeginTxFunc(ctx, d.Pool, snapshot, func(tx pgx.Tx) error {
 		table := keyring.Table{DB: tx, Schema: d.Schema}
 		ring, root, err := table.Root(ctx)
 		if err != nil || root == nil {

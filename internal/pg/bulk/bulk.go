@@ -46,10 +46,15 @@ func (t Tx) Run(ctx context.Context, db DB, f func(pgx.Tx) error) (err error) {
 	if _, err := tx.Exec(ctx, settingsSQL, t.StatementTimeout.Milliseconds(), t.LockTimeout.Milliseconds()); err != nil {
 		return err
 	}
-	if err := f(tx); err != nil || t.ReadOnly {
+	if err := f(tx); err != nil {
 		return err
 	}
-	if _, own := db.(pgsql.Beginner); own {
+	switch _, own := db.(pgsql.Beginner); {
+	case t.ReadOnly && own && tx.Conn().PgConn().TxStatus() == 'T': // f may have tolerated a failed statement
+		return pgsql.RequireNoRewrite(ctx, tx)
+	case t.ReadOnly:
+		return nil
+	case own:
 		return pgsql.Commit(ctx, tx)
 	}
 	return tx.Commit(ctx)

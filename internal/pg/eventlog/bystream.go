@@ -35,7 +35,7 @@ SELECT e.* FROM unnest($1::text[]) s, LATERAL (SELECT * FROM {schema}.events WHE
 func ScanByStream(ctx context.Context, db pgsql.Beginner, schema, first, end string, f func([]eventstore.RecordedEvent) error) error {
 	s := streamScan{stream: first, each: f}
 	for more := true; more; {
-		err := pgx.BeginTxFunc(ctx, db, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
+		err := pgx.BeginTxFunc(ctx, db, pgsql.SnapshotTxOf(pgsql.Quote(schema, "events")), func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, "SELECT "+pgsql.IndexOrderSQL+", "+pgsql.CustomPlansSQL); err != nil {
 				return err
 			}

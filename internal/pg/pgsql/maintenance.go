@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -46,16 +47,44 @@ func MaintenanceTxIdleFor(limit time.Duration) pgx.TxOptions {
 	return options
 }
 
-// SnapshotTx returns the options of a read-only transaction without any timeout. It takes its snapshot at once.
+// SnapshotTx returns the options of a read-only transaction without any timeout. It takes its snapshot at once, so its
+// caller must end with [RequireNoRewrite]. Prefer [SnapshotTxOf].
 func SnapshotTx() pgx.TxOptions {
 	return pgx.TxOptions{BeginQuery: beginSnapshotSQL + maintenanceSQL}
 }
 
-// SnapshotTxOf is [SnapshotTx] for a reader of a table, whose name is quoted. It locks the table first, because a
-// snapshot does not see the rows of a table that takes the name later.
-func SnapshotTxOf(table string) pgx.TxOptions {
+// SnapshotTxOf is [SnapshotTx] for a reader of tables, whose names are quoted. It locks them first, because a snapshot
+// sees no rows in a table that is rewritten later, as by REPACK (CONCURRENTLY), or that takes the name later.
+func SnapshotTxOf(tables ...string) pgx.TxOptions {
 	const noTimeouts = "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0; "
-	return pgx.TxOptions{BeginQuery: beginSnapshotSQL + noTimeouts + "LOCK TABLE " + table + " IN ACCESS SHARE MODE; " + maintenanceSQL}
+	return pgx.TxOptions{BeginQuery: beginSnapshotSQL + noTimeouts + LockForReadSQL(tables...) + "; " + maintenanceSQL}
+}
+
+// LockForReadSQL is a statement that takes the locks of a query on tables, and no snapshot.
+func LockForReadSQL(tables ...string) string {
+	return "LOCK TABLE " + strings.Join(tables, ", ") + " IN ACCESS SHARE MODE"
+}
+
+// Tables returns the quoted names of tables in a schema.
+func Tables(schema string, names ...string) []string {
+	quoted := make([]string, len(names))
+	for i, name := range names {
+		quoted[i] = Quote(schema, name)
+	}
+	return quoted
+}
+
+// RequireNoRewrite fails if a table that tx has read was rewritten after its snapshot. It is for a reader that cannot lock
+// first, because it must report on the other tables while one is locked.
+func RequireNoRewrite(ctx context.Context, tx pgx.Tx) error {
+	var table *string
+	err := tx.QueryRow(ctx, `
+SELECT min(c.oid::regclass::text) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+ WHERE l.pid = pg_backend_pid() AND c.relkind = 'r' AND c.relfilenode NOT IN (0, pg_relation_filenode(c.oid))`).Scan(&table)
+	if table != nil {
+		return fmt.Errorf("the table %s was rewritten while it was being read: try again", *table)
+	}
+	return err
 }
 
 const beginSnapshotSQL = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0; "

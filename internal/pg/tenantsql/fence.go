@@ -118,7 +118,8 @@ func (t Table) Lacks(ctx context.Context, from pgsql.Beginner, tenant string, ev
 		})
 		return err
 	}
-	err := pgsql.Transact(ctx, from, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
+	read := pgsql.Tables(t.Schema, "events", "streams", "erasures", "operations", "outbox", "queued_commands", "saga_commands", "segments")
+	err := pgsql.Transact(ctx, from, pgsql.SnapshotTxOf(read...), func(tx pgx.Tx) error {
 		var writes string
 		rows, _ := tx.Query(ctx, t.sql(`
 SELECT json_agg(w)::text FROM (SELECT kind, name, version, id, row_number() OVER () / 1000 AS page FROM {schema}.tenant_writes($1) WHERE kind = 'event' OR NOT $2) w

@@ -38,6 +38,17 @@ type applied struct {
 	everything   bool // no build exists yet, so all events up to end count
 }
 
+// tablesOfReplay returns the tables that say which events a view has applied, together with those of the events.
+func tablesOfReplay(store string) []string {
+	return pgsql.Tables(store, "events", "streams", "consumers", "segments", "checkpoints", "subscribers", "parked", "letters", "discards",
+		"projection_versions", "projection_pending", "erasures")
+}
+
+// snapshotOf returns the options of a transaction that compares the rows of b with its events.
+func snapshotOf(b versions.Build) pgx.TxOptions {
+	return pgsql.SnapshotTxOf(append(tablesOfReplay(b.Store), tableOf(b))...)
+}
+
 // readApplied reads which events the view has applied. tx must have one snapshot, or hold locks that keep the view from
 // advancing.
 func (w Worker) readApplied(ctx context.Context, tx pgx.Tx) (a applied, err error) {

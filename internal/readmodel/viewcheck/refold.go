@@ -172,11 +172,12 @@ func (p *pass) read(ctx context.Context, db pgsql.DB, a applied, after, end int6
 
 // readSettled reads which events the view has applied, in a snapshot of its own.
 func (c *check) readSettled(ctx context.Context) (now applied, err error) {
+	snapshot := pgsql.SnapshotTxOf(tablesOfReplay(c.Build.Store)...)
 	read := func(tx pgx.Tx) (err error) {
 		now, err = c.readApplied(ctx, tx)
 		return err
 	}
-	if err := pgx.BeginTxFunc(ctx, c.Pool.Work, pgsql.SnapshotTx(), read); err != nil {
+	if err := pgx.BeginTxFunc(ctx, c.Pool.Work, snapshot, read); err != nil {
 		return now, err
 	}
 	if safe := now.settled; c.Build.IsInline() && safe > 0 {
@@ -184,7 +185,7 @@ func (c *check) readSettled(ctx context.Context) (now applied, err error) {
 		if _, err := c.readSource(ctx, safe-1); err != nil {
 			return now, err
 		}
-		if err := pgx.BeginTxFunc(ctx, c.Pool.Work, pgsql.SnapshotTx(), read); err != nil {
+		if err := pgx.BeginTxFunc(ctx, c.Pool.Work, snapshot, read); err != nil {
 			return now, err
 		}
 		now.settled = min(now.settled, safe)

@@ -98,12 +98,11 @@ func IsMissingKey(err error) bool {
 	return errors.Is(err, personal.ErrUnavailable) || errors.Is(err, personal.ErrNoKeys)
 }
 
-// snapshot locks the table before it takes the snapshot, which would not see the rows of a table that is switched in later.
 func (r Rehearsal) snapshot() pgx.TxOptions {
 	if r.Stored == nil {
-		return pgsql.SnapshotTx()
+		return pgsql.SnapshotTxOf(pgsql.Tables(r.Subject.Ref.Store, "events", "streams")...)
 	}
-	return pgsql.SnapshotTxOf(tableOf(*r.Stored))
+	return snapshotOf(*r.Stored)
 }
 
 func tableOf(b versions.Build) string { return pgsql.Quote(b.Home, b.Storage()) }

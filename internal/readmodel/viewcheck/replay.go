@@ -77,8 +77,8 @@ func beginReplay(ctx context.Context, log Log, s Subject, want viewStamp) (*repl
 	snapshot := pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 	err = pgx.BeginTxFunc(ctx, log.Pool, snapshot, func(tx pgx.Tx) error {
 		// The lock precedes the snapshot, which would not see the rows of a table that is switched in later.
-		_, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '2s'; SET LOCAL statement_timeout = '30s'; LOCK TABLE "+s.Table+
-			" IN ACCESS SHARE MODE; SELECT "+pgsql.NoJITSQL+", "+pgsql.NoTransactionTimeoutSQL+", "+pgsql.NoTenantSQL)
+		_, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '2s'; SET LOCAL statement_timeout = '30s'; "+pgsql.LockForReadSQL(append(tablesOfReplay(s.Ref.Store), s.Table)...)+
+			"; SELECT "+pgsql.NoJITSQL+", "+pgsql.NoTransactionTimeoutSQL+", "+pgsql.NoTenantSQL)
 		if err != nil {
 			return err
 		}

@@ -115,7 +115,7 @@ func (c *check) verify(ctx context.Context) (report Report, err error) {
 		return report, err
 	}
 	defer conn.Release()
-	err = pgx.BeginTxFunc(ctx, conn, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
+	err = pgx.BeginTxFunc(ctx, conn, snapshotOf(c.Build), func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, settingsSQL); err != nil {
 			return err
 		}
