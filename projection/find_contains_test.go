@@ -116,7 +116,8 @@ func TestContainsRefusesWhatCannotMatch(t *testing.T) {
 		{"title", "a", "not stored as a list"}, {"bytes", 1, "not stored as a list"}, {"raw", 1, "not stored as a list"}, {"set", "a", "not stored as a list"},
 		{"tags", 1, "pass one valid string"}, {"tags", nil, "got nil"}, {"tags", []string{"a"}, "got []string"}, {"tags", In("a"), "pass one valid string"},
 		{"tags", "a\x00", "zero byte"}, {"tags", "\xff", "UTF-8"}, {"sizes", 1 << 16, "does not fit"}, {"ratios", math.NaN(), "NaN"},
-		{"owners", "nobody", "invalid UUID"},
+		{"owners", "nobody", "invalid UUID"}, {"tags", strings.Repeat("x", 256<<10), "more than 262144 bytes"},
+		{"grid", make([]int, 200_000), "more than 262144 bytes"},
 	} {
 		_, err := listsView(nil).Find(t.Context(), noDatabase{}, Query{Where: map[string]any{c.column: Contains(c.value)}})
 		if e := mustBe[*eventstore.InvalidError](t, err); e.Value != c.column || !strings.Contains(e.Error(), c.want) {
@@ -126,6 +127,18 @@ func TestContainsRefusesWhatCannotMatch(t *testing.T) {
 	for name, want := range map[string]string{"title[]": "not stored as a list", "times[]": "stored differently", "labels[]": "not a column"} {
 		if _, err := listsView(nil, name).define(); err == nil || !strings.Contains(err.Error(), "Indexes[0]") || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error that names the entry and contains %q", name, err, want)
+		}
+	}
+}
+
+func TestContainsRefusesADeepElement(t *testing.T) {
+	type row struct{ Parts []json.RawMessage }
+	v := successor(1, func(int64) row { return row{} })
+	deep := json.RawMessage(strings.Repeat("[", 5000) + strings.Repeat("]", 5000))
+	for _, condition := range []any{Contains(deep), []json.RawMessage{deep}} {
+		_, err := v.Find(t.Context(), noDatabase{}, Query{Where: map[string]any{"parts": condition}})
+		if e := mustBe[*eventstore.InvalidError](t, err); !strings.Contains(e.Error(), "more than 1000 levels deep") {
+			t.Errorf("got %v, want an error about the depth", err)
 		}
 	}
 }

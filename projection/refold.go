@@ -49,7 +49,7 @@ func (r *refoldedRows) measure(k rowKey) {
 	const mapOverhead = 2 // a map has unused slots
 	size := mapOverhead*int(2*reflect.TypeFor[rowKey]().Size()+reflect.TypeFor[any]().Size()) + k.heapSize()
 	if state, ok := r.rows[k]; ok {
-		size += int(valueAt(state).Type().Size()) + wire.HeapSize(valueAt(state))
+		size += int(valueAt(state).Type().Size()) + wire.Compact(valueAt(state))
 	}
 	r.size += size - r.sizes[k]
 	r.sizes[k] = size

@@ -154,7 +154,7 @@ func (b *bulkFold) endPage() {
 		r.folded = true
 		size := b.sizes[at]
 		if size == 0 || !b.fixedSize {
-			size = rowOverhead + p.keys[at].heapSize() + wire.HeapSize(p.stateAt(at))
+			size = rowOverhead + p.keys[at].heapSize() + wire.Compact(p.stateAt(at))
 			if r.lossy != nil { // it is held in both forms
 				size *= 2
 			}

@@ -2,9 +2,12 @@ package projection
 
 import (
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"unsafe"
+	"weak"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
@@ -95,5 +98,41 @@ func TestBulkIsBoundedByRowSize(t *testing.T) {
 		if full, err := b.Add(t.Context(), w.pool, []eventstore.RecordedEvent{e}); err != nil || full != (i == 4) {
 			t.Errorf("event %d: got full = %t, %v; want full only after event 4", i, full, err)
 		}
+	}
+}
+
+// The texts are made by the key function and the fold, so only the rows can keep them alive.
+func TestBulkKeepsNoTextThatARowWasCutFrom(t *testing.T) {
+	t.Parallel()
+	type preview struct {
+		Start string
+		Words []string
+		Seen  map[string]string
+	}
+	var texts []weak.Pointer[byte]
+	cut := func() string {
+		long := strings.Repeat("x", 40_000)
+		texts = append(texts, weak.Make(unsafe.StringData(long)))
+		return long[:80]
+	}
+	v := View[string, preview]{Name: "previews", Version: 1, Events: testEvents}
+	v.Folds = append(v.Folds, On(func(Event[added]) string { return cut() }, func(preview, Event[added]) preview {
+		return preview{cut(), []string{cut()}, map[string]string{cut(): cut()}}
+	}))
+	w := newFixture(t, v)
+	w.append("a", added{})
+	c, err := v.compile()
+	livetest.Check(t, err)
+	b := c.newBulk()
+	_, err = b.Add(t.Context(), w.pool, w.wholeLog())
+	livetest.Check(t, err)
+	runtime.GC()
+	for i, text := range texts {
+		if text.Value() != nil {
+			t.Errorf("text %d of %d is still in memory", i+1, len(texts))
+		}
+	}
+	if b.Rows() != 1 || len(texts) < 5 {
+		t.Errorf("got %d rows from %d texts, want 1 from at least 5", b.Rows(), len(texts))
 	}
 }

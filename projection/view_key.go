@@ -54,8 +54,8 @@ func (x *keyIndex) number(key *keyBuffer, next int) int {
 	return numberIn(&x.others, x.sizeHint, key.rowKey(), next)
 }
 
-// known returns the number of a plain string that the index has. Such a key needs no normalizing, which checks a string and
-// never changes it.
+// known returns the number of a plain string that the index has. Such a key needs no normalizing, which checks and copies a
+// string.
 func (x *keyIndex) known(key *keyBuffer) (n int, ok bool) {
 	text, plain := key.pointer.(*string)
 	if !plain {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"math/big"
@@ -16,8 +17,12 @@ import (
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
-// MaxValueBytes limits a prefix, or the text of a number. MaxListBytes limits the values of one set together.
+// MaxValueBytes limits a prefix, an element of a list, or the text of a number. MaxListBytes limits the values of one set
+// together.
 const MaxValueBytes, MaxListBytes = 256 << 10, 4 << 20
+
+// maxLiteralDepth limits the nesting of a document in a query, which PostgreSQL parses and compares by recursion.
+const maxLiteralDepth = 1000
 
 var (
 	errHuge   = fmt.Errorf("the number has more than %d bytes, or more digits than numeric can hold", MaxValueBytes)
@@ -50,6 +55,17 @@ func CheckSize(root reflect.Value) (err error) {
 		return err == nil && !roundtrip.HasScalarElements(v.Type())
 	})
 	return err
+}
+
+// checkDepth fails for valid JSON that is nested too deeply for a query.
+func checkDepth(text string) error {
+	tokens := jsontext.NewDecoder(strings.NewReader(text), jsontext.AllowDuplicateNames(true))
+	for tokens.StackDepth() <= maxLiteralDepth {
+		if _, end := tokens.ReadToken(); end != nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("the value is nested more than %d levels deep", maxLiteralDepth)
 }
 
 // isHugeNumber reports whether value is a number with too many digits.

@@ -47,6 +47,9 @@ func (l List) Literal(value any) (string, error) {
 	if err == nil {
 		text, err = l.codec.literal(list.Type(), Order{}, list.Interface())
 	}
+	if err == nil && len(*text) > MaxValueBytes {
+		err = fmt.Errorf("the element has more than %d bytes as JSON", MaxValueBytes)
+	}
 	if err != nil {
 		return "", fmt.Errorf("pass one valid %s to Contains: %w", l.element, Problem(err))
 	}

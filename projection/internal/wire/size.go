@@ -3,21 +3,32 @@ package wire
 import (
 	"reflect"
 	"slices"
+	"strings"
 	"unsafe"
 )
 
 // HeapSize estimates the memory that v refers to, without v itself.
 func HeapSize(v reflect.Value) int { return new(sizer).of(v) }
 
+// Compact is [HeapSize] for a row that stays in memory. It first copies each string of v, because one that was cut from a
+// longer text keeps all of that alive. v must be settable, and share no memory that another goroutine reads.
+func Compact(v reflect.Value) int { return (&sizer{copies: true}).of(v) }
+
 // sizer remembers the memory that it has counted. Most rows refer to so little that they need no map.
 type sizer struct {
-	first [4]unsafe.Pointer
-	seen  map[unsafe.Pointer]bool
+	first  [4]unsafe.Pointer
+	seen   map[unsafe.Pointer]bool
+	copies bool
+	copied int // the number of strings
 }
 
 func (s *sizer) of(v reflect.Value) (n int) {
 	switch v.Kind() {
 	case reflect.String:
+		if s.copies && v.CanSet() {
+			v.SetString(strings.Clone(v.String()))
+			s.copied++
+		}
 		return v.Len()
 	case reflect.Struct:
 		if v.Type() == timeType { // times share their zones
@@ -34,16 +45,33 @@ func (s *sizer) of(v reflect.Value) (n int) {
 		}
 	case reflect.Slice:
 		if s.enter(v) {
-			return v.Cap()*int(v.Type().Elem().Size()) + s.elements(v)
+			return v.Cap()*int(v.Type().Elem().Size()) + s.elements(v.Slice(0, v.Cap()))
 		}
 	case reflect.Array:
 		return s.elements(v)
 	case reflect.Map:
 		if s.enter(v) {
-			n = max(2*v.Len(), 8) * int(v.Type().Key().Size()+v.Type().Elem().Size())
-			for entry := v.MapRange(); entry.Next(); {
-				n += s.of(entry.Key()) + s.of(entry.Value())
-			}
+			return max(2*v.Len(), 8)*int(v.Type().Key().Size()+v.Type().Elem().Size()) + s.entries(v)
+		}
+	}
+	return n
+}
+
+func (s *sizer) entries(v reflect.Value) (n int) {
+	if !s.copies || !v.CanSet() {
+		for key, elem := range v.Seq2() {
+			n += s.of(key) + s.of(elem)
+		}
+		return n
+	}
+	key, elem := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+	for entry := v.MapRange(); entry.Next(); {
+		key.SetIterKey(entry)
+		elem.SetIterValue(entry)
+		before := s.copied
+		n += s.of(key) + s.of(elem)
+		if s.copied > before {
+			v.SetMapIndex(key, elem) // this replaces the stored key too
 		}
 	}
 	return n

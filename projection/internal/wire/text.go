@@ -109,6 +109,11 @@ func (w *Codec) encodeLiteral(v reflect.Value, o Order) (*string, error) {
 	if !ok {
 		return nil, nil
 	}
+	if w.IsDocument() {
+		if err := checkDepth(text); err != nil {
+			return nil, err
+		}
+	}
 	return &text, cmp.Or(checkLiteral(w.SQL, text), o.checkCast(text))
 }
 

@@ -112,8 +112,17 @@ func ForKey(t reflect.Type, option, path string) (Codec, error) {
 	if !w.Key && option == "" && isUUIDArray(t) { // as in: type OrderID uuid.UUID
 		w = uuidCodec()
 	}
+	if t.Kind() == reflect.String && w.Text && !hasText(t) {
+		w.Normalize = normalizeStringKey
+	}
 	w.Nullable = false
 	return w, err
+}
+
+// normalizeStringKey copies the key, which may be cut from a long text that a build would otherwise keep in memory.
+func normalizeStringKey(v reflect.Value) error {
+	v.SetString(strings.Clone(v.String()))
+	return CheckText(v.String())
 }
 
 func stringCodec() Codec {
