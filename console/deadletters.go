@@ -134,7 +134,7 @@ func readDeadLetter(ctx context.Context, r *request) (deadletter.Detail, error) 
 // blocksKey reports whether d is the first unresolved message of its key. Only that message can be redriven or
 // discarded.
 func blocksKey(d deadletter.Detail) bool {
-	return d.State.Open() && (d.Waiting == nil || d.Waiting.First == d.Position)
+	return d.State.Open() && (d.Waiting == nil || !d.Waiting.First.After(d.Position))
 }
 
 func deadLetterPage(ctx context.Context, r *request) (page, error) {

@@ -16,6 +16,8 @@ const (
 	// calmTicks is how long a relay avoids pauses after one that collected nothing. The writer is then probably waiting
 	// for each of its messages.
 	calmTicks = 25
+	// sameCommit is the most time between two appends of a shared commit, which are a microsecond apart for each stream.
+	sameCommit = 32 * time.Microsecond
 )
 
 // readPace decides when a segment that is caught up reads again. It affects only latency. All segments see the same
@@ -36,7 +38,7 @@ type readPace struct {
 func (p *readPace) observe(began time.Time, messages []eventstore.OutboxMessage, complete bool) {
 	commits := 0
 	for i := range messages {
-		if i == 0 || !messages[i].RecordedAt.Equal(messages[i-1].RecordedAt) { // the messages of a commit share a time
+		if i == 0 || messages[i].RecordedAt.Sub(messages[i-1].RecordedAt).Abs() > sameCommit {
 			commits++
 		}
 	}

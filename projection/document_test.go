@@ -1,6 +1,8 @@
 package projection
 
 import (
+	"bytes"
+	"database/sql"
 	"encoding/json"
 	"fmt"
 	"math/big"
@@ -144,11 +146,34 @@ func TestFoldsSeeNormalizedState(t *testing.T) {
 
 func TestUnstorableValueFailsEvenIfTheBatchReplacesIt(t *testing.T) {
 	t.Parallel()
-	for want, first := range map[string]map[string]string{"zero byte": {"a": "\x00"}, "UTF-8": {"\xff": "a"}} {
+	for want, first := range map[string]map[string]string{"zero byte": {"\x00": "a"}, "UTF-8": {"\xff": "a"}} {
 		_, err := foldNumbers(t, 2, func(_ map[string]string, n int) map[string]string { return []map[string]string{first, nil}[n] })
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestTextThatPostgreSQLCannotStoreIsRepaired(t *testing.T) {
+	t.Parallel()
+	type row struct {
+		Text  string
+		Null  sql.NullString
+		List  []string
+		Notes map[string]struct{ Text string }
+		Raw   json.RawMessage `db:",jsonb"`
+	}
+	of := func(text, raw string) row {
+		return row{text, sql.NullString{String: text, Valid: true}, []string{text}, map[string]struct{ Text string }{"a": {text}}, json.RawMessage(raw)}
+	}
+	bad := of("a\x00b\xff", `["\u0000","\\u0000"]`)
+	got, err := foldNumbers(t, 1, func(row, int) row { return bad })
+	got.Raw = bytes.TrimSpace(got.Raw)
+	if diff := cmp.Diff(of("a\ufffdb\ufffd", "[\"\ufffd\",\"\\\\u0000\"]"), got); err != nil || diff != "" {
+		t.Errorf("error %v, difference %s", err, diff)
+	}
+	if bad.List[0] != bad.Text || bad.Notes["a"].Text != bad.Text {
+		t.Errorf("the repair has changed the fold's own value to %+v", bad)
 	}
 }
 

@@ -197,7 +197,12 @@ func TestViewFailuresNameTheEvent(t *testing.T) {
 	type text struct{ Text string }
 	v := View[string, text]{
 		Name: "texts", Version: 1, Events: testEvents,
-		Folds: []Fold[string, text]{On(ByStream, func(s text, e Event[other]) text {
+		Folds: []Fold[string, text]{On(func(e Event[other]) string {
+			if strings.Contains(e.Payload.Text, "\x00") {
+				return e.Payload.Text
+			}
+			return e.Stream.ID
+		}, func(s text, e Event[other]) text {
 			if e.Payload.Text == "panic" {
 				panic("fold of glass")
 			}
@@ -206,7 +211,7 @@ func TestViewFailuresNameTheEvent(t *testing.T) {
 	}
 	for name, c := range map[string]struct{ bad, reason string }{
 		"panic": {"panic", "a fold of view texts panicked: fold of glass"},
-		"nul":   {"a\x00b", `column "text": the text contains a zero byte`},
+		"key":   {"a\x00b", `column "key": the text contains a zero byte`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -36,7 +37,8 @@ const (
 //
 // A blocked key that is a stream ID affects only the tokens of that stream. Any other blocked key affects every token
 // of its partition, unless the context of the wait has another tenant. [View.Get] and [View.Watch] ignore a blocked key
-// if they can tell that its waiting events belong to other rows.
+// if they can tell that its waiting events belong to other rows. If the projection waits for the key before a commit, the
+// key affects every token from that commit on, again unless the context has another tenant.
 type ParkedError struct {
 	Projection string
 	Version    int
@@ -51,6 +53,9 @@ type ParkedError struct {
 	// Since is the time at which the key was blocked. DueAt is the time of the next retry by the worker's clock, or
 	// zero if the key is parked.
 	Since, DueAt time.Time
+	// WaitsAt, unless it is zero, is the position of a commit that has events of the key and of other keys. The projection
+	// waits before that commit, in order to show it whole.
+	WaitsAt eventstore.Position
 
 	topic string
 }
@@ -60,6 +65,12 @@ func (e *ParkedError) Error() string {
 	outcome := "is parked: fix the cause and redrive dead letter " + e.Letter.String()
 	if e.State == SequenceRetrying {
 		outcome = "is tried again at " + e.DueAt.UTC().Format(time.RFC3339)
+	}
+	if !e.WaitsAt.IsZero() {
+		return fmt.Sprintf("projection: %q version %d waits before the commit at position %s, which it cannot show whole: "+
+			"the event at position %s of partition key %q has failed: see the error with `%s`, fix the cause and redrive it; "+
+			"the write is stored, but not visible here",
+			e.Projection, e.Version, e.WaitsAt, e.Position, e.Sequence, safetext.Command("daybook deadletter show %s", e.Letter))
 	}
 	return fmt.Sprintf("projection: %q version %d has blocked partition key %q since %s: the event at position %s failed and %s; the write is stored, but not visible here",
 		e.Projection, e.Version, e.Sequence, e.Since.UTC().Format(time.RFC3339), e.Position, outcome)
@@ -117,14 +128,17 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 			e := &ParkedError{Projection: ref.Name, Version: ref.Version}
 			var first int64
 			var due *time.Time
-			var keyed bool
-			if err := rows.Scan(&e.topic, &e.Sequence, &e.Partition, &e.State, &first, &e.Since, &due, &keyed); err != nil {
+			var keyed, holds bool
+			if err := rows.Scan(&e.topic, &e.Sequence, &e.Partition, &e.State, &first, &e.Since, &due, &keyed, &holds); err != nil {
 				return err
 			}
 			if !blocksMark(marks[e.Partition], e.Sequence, first, keyed) {
 				continue
 			}
 			e.Position = eventstore.PositionAt(first)
+			if holds {
+				e.WaitsAt = e.Position
+			}
 			if due != nil {
 				e.DueAt = *due
 			}
@@ -146,7 +160,7 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 		switch {
 		case k.State == string(parking.Draining), k.State == SequenceRetrying && q.awaitRetries:
 			draining = farther(draining, &laggard{name: ref.Name, version: ref.Version, have: k.Position.Ordinal() - 1})
-		case found == nil || found.State == SequenceRetrying && k.State == SequenceParked:
+		case found == nil || found.State == SequenceRetrying && k.State == SequenceParked || found.Sequence == k.Sequence && !k.WaitsAt.IsZero():
 			found = k.ParkedError
 		}
 	}
@@ -154,9 +168,11 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 		return draining, nil
 	}
 	// There is no row if the dead letter was closed meanwhile.
-	err = queryByIndex(ctx, db, scanInto(&found.Letter), pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
+	position := found.Position.Ordinal()
+	err = queryByIndex(ctx, db, scanInto(&found.Letter, &position), pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
+	found.Position = eventstore.PositionAt(position)
 	return nil, found
 }

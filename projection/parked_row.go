@@ -55,6 +55,10 @@ func (w wantedRow) relevant(ctx context.Context, db Querier, ref consumer.Ref, k
 	}
 	examined := 0
 	for _, k := range keys {
+		if !k.WaitsAt.IsZero() { // it holds up all rows
+			kept = append(kept, k)
+			continue
+		}
 		if k.keyed || withPayloads != nil {
 			if examined++; examined > maxExaminedKeys {
 				kept = append(kept, k)

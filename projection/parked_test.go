@@ -193,7 +193,8 @@ func TestBlockedKeyQueuesLaterEvents(t *testing.T) {
 		return nil
 	})
 	w := newFixture(t, p)
-	w.append("a", added{1}, added{2}, added{3})
+	w.append("a", added{1})
+	w.append("a", added{2}, added{3})
 	w.append("b", added{10})
 	w.start(w.runner(withFastRetries(Config{Attempts: 2, BatchSize: 2}), p))
 	w.awaitParked(p.Name, 1)

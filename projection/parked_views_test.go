@@ -27,6 +27,7 @@ func TestViewFailuresBlockOnlyTheirKeys(t *testing.T) {
 	type text struct {
 		Text string
 		N    int64
+		At   time.Time
 	}
 	var fixed atomic.Bool
 	v := View[string, text]{
@@ -36,15 +37,15 @@ func TestViewFailuresBlockOnlyTheirKeys(t *testing.T) {
 			case fixed.Load():
 			case e.Payload.Text == "panic":
 				panic("fold of glass")
-			case e.Payload.Text == "zero":
-				return text{"a\x00b", s.N + 1}
+			case e.Payload.Text == "late":
+				return text{At: time.Date(300_000, 1, 1, 0, 0, 0, 0, time.UTC)}
 			}
-			return text{e.Payload.Text, s.N + 1}
+			return text{Text: e.Payload.Text, N: s.N + 1}
 		})},
 	}
 	w := newFixture(t, v)
 	w.exec(`ALTER TABLE readmodels.going_on_v1 ADD CONSTRAINT taste CHECK (text <> 'ugly')`)
-	kinds := []string{"panic", "zero", "ugly"}
+	kinds := []string{"panic", "late", "ugly"}
 	for i, kind := range kinds {
 		w.append("good", other{fmt.Sprint(i)})
 		w.append(kind, other{"before"}, other{kind})
@@ -69,7 +70,7 @@ func TestViewFailuresBlockOnlyTheirKeys(t *testing.T) {
 	if l := letters[3]; l.Kind != "permanent" || l.Attempts != 1 {
 		t.Errorf("undecodable event: got %+v, want a permanent failure after one attempt", l)
 	}
-	if diff := cmp.Diff(map[string]text{"good": {"last", 4}, "panic": {"before", 1}, "zero": {"before", 1}, "ugly": {"before", 1}}, rowsOf(w, v)); diff != "" {
+	if diff := cmp.Diff(map[string]text{"good": {Text: "last", N: 4}}, rowsOf(w, v)); diff != "" {
 		t.Error(diff)
 	}
 	fixed.Store(true)
@@ -78,7 +79,9 @@ func TestViewFailuresBlockOnlyTheirKeys(t *testing.T) {
 		t.Errorf("got plan %+v, want 3 successes and 1 failure", plan)
 	}
 	w.awaitParked(v.Name, 1)
-	if diff := cmp.Diff(map[string]text{"good": {"last", 4}, "panic": {"after", 3}, "zero": {"after", 3}, "ugly": {"after", 3}}, rowsOf(w, v)); diff != "" {
+	livetest.Until(t, w.pool, "the repaired keys have drained", "SELECT count(*) = 1 FROM daybook.parked")
+	after := text{Text: "after", N: 3}
+	if diff := cmp.Diff(map[string]text{"good": {Text: "last", N: 4}, "panic": after, "late": after, "ugly": after}, rowsOf(w, v)); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -77,13 +77,13 @@ func TestPoisonEventKeepsARebuildInBulk(t *testing.T) {
 			for key, row := range want {
 				got := queryValue[int64](w, "SELECT events FROM readmodels.poisoned_v2 WHERE key = $1", key)
 				if key == "5" {
-					row.Events = 249
+					row.Events = 240
 				}
 				if got != row.Events {
 					t.Errorf("stream %s has %d events, want %d", key, got, row.Events)
 				}
 			}
-			if got := queryValue[[]int64](w, "SELECT ARRAY[first_position, last_position, queued] FROM daybook.parked"); !cmp.Equal(got, []int64{poison, 3920, 150}) {
+			if got := queryValue[[]int64](w, "SELECT ARRAY[first_position, last_position, queued] FROM daybook.parked"); !cmp.Equal(got, []int64{poison - 9, 3920, 159}) {
 				t.Errorf("the blocked key has the first position, last position and queue %v", got)
 			}
 			if limit := map[string]int64{"fold": 2, "flush": 3}[in] * events; folds.Load() > limit || observer.commits.Load() > 25 {

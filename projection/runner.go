@@ -45,12 +45,12 @@ type Config struct {
 	// 500, or 2,000 for an inactive view. A rebuild of a view commits many batches together; so does its first build,
 	// unless BatchSize is set. A transaction exceeds both limits where it would otherwise split an append.
 	BatchSize int
-	// OnFailure is the policy for an event that fails. Default [Park].
+	// OnFailure is the policy for an event that fails. Default [KeepWhole].
 	OnFailure OnFailure
 	// Attempts is the number of times a failing event is tried before its partition key is parked or, with [Stop], its
 	// projection stops. Default 5.
 	Attempts int
-	// RetryBase and RetryCap control the backoff between attempts under [Park]. Each delay is random between zero and a
+	// RetryBase and RetryCap control the backoff between attempts, except under [Stop]. Each delay is random between zero and a
 	// limit that starts at RetryBase and doubles up to RetryCap. The defaults are 1 s and 60 s, so five attempts wait
 	// 15 s at most.
 	RetryBase, RetryCap time.Duration
@@ -88,14 +88,18 @@ type Config struct {
 	probe func(point string) // called at the crash points of tests
 }
 
-// OnFailure is the policy for an event that fails: [Park] or [Stop].
+// OnFailure is the policy for an event that fails: [KeepWhole], [Park] or [Stop].
 type OnFailure = consumer.OnFailure
 
 const (
-	// Park blocks the failed event's partition key and continues with the other keys. The event is retried with
-	// backoff. After its last attempt or a permanent error, it is parked as a dead letter until an operator redrives or
-	// discards it. Later events of the key wait behind it and are then applied in order. Meanwhile readers see
-	// the appends of those events in part.
+	// KeepWhole blocks the failed event's partition key from the start of the event's commit. The commit is retried with
+	// backoff. After its last attempt or a permanent error, the event is parked as a dead letter until an operator redrives
+	// or discards it. Later events of the key wait behind it and are then applied in order. Other keys continue, up to
+	// a commit that has events of the blocked key and of another one. The projection waits before such a commit, or only
+	// the commit's tenant does. A projection with several segments, or on a subscription without FromLog, acts as under Park.
+	KeepWhole = consumer.KeepWhole
+	// Park blocks the key only from the failed event on, and always continues with the other keys. Meanwhile readers see
+	// a part of each commit that has a waiting event, such as one side of a transfer.
 	Park = consumer.BlockKey
 	// Stop retries the failed event while all other events wait. After the last attempt, it stops the projection just
 	// before that event's append, so readers never see a part of it.
@@ -109,7 +113,7 @@ const (
 // Any number of processes may run the same projections. Each segment of a projection is owned by one process at a time,
 // and the others stand by to take over. Segments are spread evenly over the processes.
 //
-// By default a failed event blocks only its partition key; see [Park]. A projection stops if it reaches
+// By default a failed event blocks its partition key; see [KeepWhole]. A projection stops if it reaches
 // [Config.MaxParked], if an event uses up its attempts under [Stop], or if the log no longer matches the history that
 // the projection has read. Other projections continue. A process that starts later or was on standby retries the
 // stopped projection, but the process that stopped it does not. Deploying a fix is therefore enough to resume it.

@@ -221,9 +221,6 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	if spec.Ordered && !spec.ByTenant {
 		cfg.OnFailure = Stop
 	}
-	if b.IsView() && spec.WholeAppends != nil {
-		spec.WholeAppends = wholeIfUnique(ctx, s.conns.Background, b, spec.WholeAppends)
-	}
 	g := &workerGroup{b, consumer.NewSegments(spec, s.bound.limit(s.source, b), cfg), stop, make(chan struct{})}
 	s.pollSoon()
 	s.running.Go(func() {
@@ -268,7 +265,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		},
 	}
 	spec.FromLog = d.fromLog
-	spec.WholeAppends = func() bool { return b.Role == versions.Active || latest().Complete }
+	spec.WholeAppends, spec.HasTenants = true, s.tenants
 	if d.eventTable() != nil { // it also lists the events of unknown types
 		spec.Filter.Types = nil
 	}

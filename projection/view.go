@@ -28,7 +28,7 @@ import (
 // The state S is a struct with one column per field, or a single value in the column "value". A column is named by the
 // field's db tag, or else by the field's name in snake case. Go types map to column types as follows:
 //
-//	string                            text (valid UTF-8 without zero bytes)
+//	string                            text (zero bytes and invalid UTF-8 become U+FFFD; a key must not have them)
 //	bool                              boolean
 //	uint, uint64                      numeric(20)
 //	other integers                    bigint

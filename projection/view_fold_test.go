@@ -143,12 +143,15 @@ func TestStateViewKeepsEmptyCollections(t *testing.T) {
 
 func TestStateViewNamesARemedyForRefusedText(t *testing.T) {
 	t.Parallel()
-	type note struct{ Text, Author string }
-	for want, text := range map[string]string{
-		`projection: column "text" cannot hold state note.Text: the text contains a zero byte`: "\x00",
-		`): projection: field Search: the columns ["text"]`:                                    "a" + strings.Repeat("\u0301\u0323", 4000),
+	type note struct {
+		Text string
+		Seen map[string]bool
+	}
+	for want, state := range map[string]note{
+		`projection: column "seen" cannot hold state note.Seen`: {Seen: map[string]bool{"\x00": true}},
+		`): projection: field Search: the columns ["text"]`:     {Text: "a" + strings.Repeat("\u0301\u0323", 4000)},
 	} {
-		v := viewOfState(func(note, added) note { return note{Text: text} })
+		v := viewOfState(func(note, added) note { return state })
 		v.Search = []string{"text"}
 		_, err := v.Replay(func(yield func(eventstore.RecordedEvent, error) bool) {
 			yield(eventstore.RecordedEvent{EventData: encode(t, added{})[0], Stream: stream("a")}, nil)

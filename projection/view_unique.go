@@ -2,12 +2,8 @@ package projection
 
 import (
 	"bytes"
-	"context"
 	"reflect"
-	"sync"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -36,14 +32,4 @@ func (p *viewPlan) updateUniqueValues(rows []int) (frees bool) {
 		}
 	}
 	return frees
-}
-
-// wholeIfUnique extends the WholeAppends of a view's workers to a build with a unique index. After a failed lookup, it
-// assumes one.
-func wholeIfUnique(ctx context.Context, db pgsql.DB, b versions.Build, whole func() bool) func() bool {
-	unique := sync.OnceValue(func() bool {
-		has, err := b.HasUniqueIndex(ctx, db)
-		return has || err != nil
-	})
-	return func() bool { return whole() || unique() }
 }

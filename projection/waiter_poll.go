@@ -134,16 +134,16 @@ func farther(a, b *laggard) *laggard {
 // is set if its blocked keys must be checked. A version that is not active is appended to inactive instead.
 func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *laggard, blocked *consumer.Ref, err error) {
 	var (
-		epoch, name, state, reason   string
-		kind                         registry.Kind
-		version                      int
-		since                        time.Time
-		reached, owned, parked, lost bool
-		active, mayLackCommits       bool
-		pending                      *int64
-		have                         int64
+		epoch, name, state, reason    string
+		kind                          registry.Kind
+		version                       int
+		since                         time.Time
+		reached, owned, parked, lost  bool
+		active, mayLackCommits, waits bool
+		pending                       *int64
+		have                          int64
 	)
-	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost, &active, &pending,
+	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &waits, &lost, &active, &pending,
 		&q.server.id, &q.server.standby, &mayLackCommits); err != nil {
 		return nil, nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
@@ -175,8 +175,8 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 		return nil, nil, &StoppedError{Projection: name, Version: version, State: state, Reason: reason, Since: since}
 	}
 	// Check blocked keys on the first poll, so that a hopeless wait fails immediately, and again once the projection
-	// has reached the token. The polls in between skip the check.
-	if parked && (reached || !q.checkedBlocked) {
+	// has reached the token. The polls in between skip the check, unless the projection waits for a key.
+	if waits || parked && (reached || !q.checkedBlocked) {
 		blocked = &consumer.Ref{Store: q.store, Name: name, Version: version}
 	}
 	if !reached {

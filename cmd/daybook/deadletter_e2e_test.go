@@ -59,7 +59,8 @@ func ordersProjection() projection.Projection {
 // runWorker runs the projection in a child process, so that a test can kill it.
 func runWorker(ctx context.Context, c livetest.Worker) error {
 	runner, err := projection.NewRunner(c.Pool, c.Store.Log(), projection.Config{
-		Lease: time.Second, BatchSize: 20,
+		OnFailure: projection.Park,
+		Lease:     time.Second, BatchSize: 20,
 		Classify: func(err error) eventstore.FailureKind {
 			if errors.Is(err, errInvalidOrder) {
 				return eventstore.Permanent

@@ -182,12 +182,13 @@ func (s *Store) newAppendBatch(brief bool) *pgx.Batch {
 // batchInTx returns the statements of p for an open transaction. The store's planner settings apply only to them.
 // A caller or a hook may add further appends to the transaction, which views must then show together with p.
 func (s *Store) batchInTx(p *plan, ofCaller bool) *pgx.Batch {
-	before, after := s.sql.applySettings, s.sql.restoreSettings
+	b, after := &pgx.Batch{}, s.sql.restoreSettings
 	if p.events > 0 && (ofCaller || s.needsCaller(p)) {
-		before, after = s.sql.beforeAppend, s.sql.afterAppend
+		b.Queue(s.sql.beforeAppend, p.events, countBytes(p.writes))
+		after = s.sql.afterAppend
+	} else {
+		b.Queue(s.sql.applySettings)
 	}
-	b := &pgx.Batch{}
-	b.Queue(before)
 	p.queue(b)
 	b.Queue(after)
 	return b
@@ -253,6 +254,15 @@ func countEvents(writes []eventstore.Write) int {
 	n := 0
 	for _, w := range writes {
 		n += len(w.Events)
+	}
+	return n
+}
+
+func countBytes(writes []eventstore.Write) (n int) {
+	for _, w := range writes {
+		for i := range w.Events {
+			n += len(w.Events[i].Data)
+		}
 	}
 	return n
 }

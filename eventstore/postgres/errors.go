@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
@@ -57,6 +58,11 @@ func mapError(err error) error {
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, markOutage(err))
 	case pgErr.Code == tenantsql.RefusedCode:
 		return tenantsql.Explain(err)
+	case pgErr.Code == eventlog.CodeTooLarge:
+		return &eventstore.InvalidError{
+			Field: "transaction", Value: pgErr.Detail, Reason: "exceeds the 20,000 events and 512 MiB that a view applies whole",
+			Remedy: "store the events in several transactions",
+		}
 	case pgErr.Code == "DB005": // refuse_known_key
 		return fmt.Errorf("%w: %w", errKnownKey, err)
 	case pgErr.Code == "23514" && pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox"):

@@ -217,10 +217,13 @@ func (l *batchLoop) waitsInBacklog(c *parking.Changes, e *eventstore.RecordedEve
 	return l.bursts.leaving[tenant] && l.setAside(c, e, l.First, l.Last)
 }
 
+// mayLag reports whether a tenant may get a backlog for any reason.
+func (l *batchLoop) mayLag() bool { return l.setsAside || l.w.spec.HasTenants && l.guardsCommits() }
+
 // setAside starts a backlog with e in a range of partitions, and reports whether that was possible.
 func (l *batchLoop) setAside(c *parking.Changes, e *eventstore.RecordedEvent, first, last int) bool {
 	tenant := tenancy.Of(&e.EventData)
-	if _, behind := c.BacklogOf(tenant, e.Partition); behind || !l.setsAside || tenant == "" || c.TenantsBehind() >= maxBehind {
+	if _, behind := c.BacklogOf(tenant, e.Partition); behind || !l.mayLag() || tenant == "" || c.TenantsBehind() >= maxBehind {
 		return false
 	}
 	for partition := first; partition <= last; partition++ {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -67,7 +66,7 @@ type backlog struct {
 	trendQueued int64
 }
 
-// backlogSlice marks a [Batch] as the next events of a backlog, which has no others up to through.
+// backlogSlice marks a [Batch] as the next events of a backlog or a queue, which has no others up to through.
 type backlogSlice struct {
 	parking.BlockedKey
 	through eventstore.Position
@@ -77,6 +76,9 @@ type backlogSlice struct {
 func (b Batch) record(c *parking.Changes, n int) {
 	if n == len(b.Events) {
 		c.AddStatements(b.Queue)
+	}
+	if b.trial != nil {
+		b.trial.Close(c, n == len(b.Events))
 	}
 	if b.backlog == nil {
 		return
@@ -118,30 +120,30 @@ func (l *batchLoop) backlogOf(key parking.BlockedKey) *backlog {
 	b := l.backlogs.byKey[key.Key]
 	if b == nil {
 		b = &backlog{sizer: newSizer(1, l.Config.BatchSize, l.bursts.overhead), stretch: 1, trendAt: time.Now(), trendQueued: key.Queued}
-		b.outline.commits.lastCut = l.appends.outline.commits.lastCut
 		l.backlogs.byKey[key.Key] = b
 		l.w.Logger().Info("tenant is behind; the other tenants go on", "tenant", key.Tenant, "position", key.First.String())
 	}
 	return b
 }
 
-// lacksRoom reports whether a backlog waits until its tenant has fewer blocked keys.
-func (l *batchLoop) lacksRoom(key parking.BlockedKey) bool {
-	return l.Retrier.Now().Before(l.backlogOf(key).retryAt) && !l.mayBlock(l.Blocked.Change(), key.Tenant)
+// standsStill reports whether a backlog waits until its tenant has fewer blocked keys, or for one that holds it up.
+func (l *batchLoop) standsStill(key parking.BlockedKey) bool {
+	return l.guardsCommits() && l.Blocked.WaitsFor(key.Tenant) ||
+		l.Retrier.Now().Before(l.backlogOf(key).retryAt) && !l.mayBlock(l.Blocked.Change(), key.Tenant)
 }
 
-// catchingUp returns the number of backlogs that do not lack room.
+// catchingUp returns the number of backlogs that do not stand still.
 func (l *batchLoop) catchingUp() (n int) {
 	for key := range l.Blocked.Backlogs() {
-		if !l.lacksRoom(key) {
+		if !l.standsStill(key) {
 			n++
 		}
 	}
 	return n
 }
 
-// nextBacklog returns the backlog whose turn it is, and when. The time is zero if there is none. A backlog that lacks
-// room needs no time, because the worker wakes regularly while a key is blocked.
+// nextBacklog returns the backlog whose turn it is, and when. The time is zero if there is none. A backlog that stands
+// still needs no time, because the worker wakes regularly while a key is blocked.
 func (l *batchLoop) nextBacklog() (next parking.BlockedKey, at time.Time) {
 	for key := range l.Blocked.Backlogs() {
 		b := l.backlogOf(key)
@@ -149,7 +151,7 @@ func (l *batchLoop) nextBacklog() (next parking.BlockedKey, at time.Time) {
 		if b.pollAt.After(due) {
 			due = b.pollAt
 		}
-		if (at.IsZero() || due.Before(at)) && !l.lacksRoom(key) {
+		if (at.IsZero() || due.Before(at)) && !l.standsStill(key) {
 			next = key
 			at = due
 		}
@@ -182,17 +184,22 @@ func (l *batchLoop) catchUp(more bool) error {
 		b.events = nil
 		return nil
 	}
+	l.noteSlice(key, b)
+	return err
+}
+
+// noteSlice reports what is left of a backlog, and frees the memory that it does not need.
+func (l *batchLoop) noteSlice(key parking.BlockedKey, b *backlog) {
 	left, exists := l.Blocked.Get(key.Key)
 	ref := l.w.spec.Ref
 	l.Pool.Reporter(ref.Store).ObserveBacklog(report.Backlog{Consumer: ref.Name, Version: ref.Version, Tenant: key.Tenant, Partition: key.Partition}, left.Queued, l.Retrier.Now())
 	if !exists {
 		delete(l.backlogs.byKey, key.Key)
 		l.w.Logger().Info("tenant has caught up", "tenant", key.Tenant, "since", key.Since)
-	} else if len(l.backlogs.byKey) > 2*maxBursts {
+	} else if len(l.backlogs.byKey) > 2*maxBursts || l.Blocked.WaitsFor(key.Tenant) {
 		b.events = nil
-		b.outline.forget()
+		b.outline = outline{}
 	}
-	return err
 }
 
 func (l *batchLoop) applySlice(key parking.BlockedKey, b *backlog) error {
@@ -234,10 +241,6 @@ func (l *batchLoop) applySlice(key parking.BlockedKey, b *backlog) error {
 	l.recovery.exempt = !b.notes.Take(l.Pool, n, l.Config.BatchSize)
 	err := l.apply(batch)
 	l.recovery.exempt = false
-	if errors.Is(err, errYielded) {
-		b.events = nil
-		return nil
-	}
 	b.sizer.observe(n, time.Since(began))
 	return err
 }
@@ -309,14 +312,20 @@ func (l *batchLoop) readBacklogWhile(key parking.BlockedKey, b *backlog, more fu
 	if floor := l.Applied().Floor(); floor.Before(end) {
 		end = floor
 	}
+	return l.readWhile(b, end, key.Holds, more)
+}
+
+// readWhile adds the events up to end that keep selects to b, page by page until more reports false.
+func (l *batchLoop) readWhile(b *backlog, end eventstore.Position, keep func(*eventstore.RecordedEvent) bool, more func() bool) error {
 	for b.through.Before(end) && more() {
 		page, err := UpTo(l.w.source, end).ReadPage(l.work, b.through, withByteLimit(l.filter), l.Config.BatchSize)
 		if err != nil {
 			return l.sourceError(err)
 		}
-		for _, e := range l.unapplied(page.Events) {
-			if tenancy.Of(&e.EventData) == key.Tenant && key.Partition <= e.Partition && e.Partition <= key.LastPartition {
-				b.events = append(b.events, e)
+		events := l.unapplied(page.Events)
+		for i := range events {
+			if keep(&events[i]) {
+				b.events = append(b.events, events[i])
 			}
 		}
 		if !page.Through.After(b.through) {

@@ -21,7 +21,7 @@ func (l *batchLoop) skip(c *parking.Changes, blockedFrom map[string]eventstore.P
 	switch key := (parking.Key{PartitionKey: e.PartitionKey}); {
 	case l.waitsInBacklog(c, &e):
 		delete(l.culprits, e.Position)
-	case c.IsBlocked(key) && !e.Position.Before(blockedFrom[e.PartitionKey]):
+	case l.isBlocked(c, &e) && !e.Position.Before(blockedFrom[e.PartitionKey]):
 		delete(l.culprits, e.Position) // it runs again when its key drains
 		c.Skip(key, e.Position)
 		if l.holdsQueued {
@@ -33,6 +33,11 @@ func (l *batchLoop) skip(c *parking.Changes, blockedFrom map[string]eventstore.P
 		return false
 	}
 	return true
+}
+
+// isBlocked reports whether e must join the queue of its key.
+func (l *batchLoop) isBlocked(c *parking.Changes, e *eventstore.RecordedEvent) bool {
+	return !l.inQueue && c.IsBlocked(parking.Key{PartitionKey: e.PartitionKey})
 }
 
 // hold records a batch's held messages in c. It returns the first held position of each key that they block.
@@ -93,14 +98,14 @@ func (t *term) atMaxParked(c *parking.Changes) bool {
 
 // makeRoom decides whether the failure f may block its key. If its tenant has no room for that, the event waits in a
 // backlog instead: a new one, which is reported as aside, or the one that it came from, which is reported as errNoRoom.
-// Any other error stops the consumer.
-func (l *batchLoop) makeRoom(c *parking.Changes, f parking.Failure) (aside bool, err error) {
+// Any other error stops the consumer. A new backlog begins with first.
+func (l *batchLoop) makeRoom(c *parking.Changes, f parking.Failure, first *eventstore.RecordedEvent) (aside bool, err error) {
 	if !l.mayBlock(c, tenancy.Of(&f.Message.EventData)) {
 		if l.backlogs.draining {
 			delete(l.culprits, f.Message.Position) // it runs again, because its failure may have been transient
 			return false, errNoRoom
 		}
-		if l.setAside(c, &f.Message, l.First, l.Last) {
+		if l.setsAside && l.setAside(c, first, l.First, l.Last) {
 			delete(l.culprits, f.Message.Position)
 			return true, nil
 		}

@@ -165,6 +165,9 @@ func (l *batchLoop) fill(f *filling, batch Batch) error {
 func (l *batchLoop) addToBulk(f *filling, batch Batch) (full bool, err error) {
 	batch, f.cut = batch.through(f.limit)
 	from := f.to
+	if err := l.checkSkips(f.skipped, batch, from.Floor().Ordinal()); err != nil {
+		return false, err
+	}
 	f.to = batch.progressAfter(from, l.Partitions, len(batch.Events))
 	f.events += len(batch.Events)
 	if batch.Events = withoutBlocked(batch.Events, f.skipped); len(batch.Events) > 0 {

@@ -20,7 +20,7 @@ type FoldError struct {
 func (e *FoldError) Error() string { return e.Err.Error() }
 func (e *FoldError) Unwrap() error { return e.Err }
 
-// errSplitsAppend ends a [Bulk] whose limit was chosen before the build had to keep appends whole.
+// errSplitsAppend ends a [Bulk] that would apply a part of a commit.
 var errSplitsAppend = errors.New("consumer: the events that were folded in memory end inside an append")
 
 // bulkFailure says where the cause of the last failure of a [Bulk] lies: after sound, and not after end.

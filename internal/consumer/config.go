@@ -16,7 +16,7 @@ const DefaultTimeout = 30 * time.Second
 
 // Config configures a worker. The zero value is valid.
 type Config struct {
-	// OnFailure selects the response to a failed event. Default [BlockKey].
+	// OnFailure selects the response to a failed event. Default [KeepWhole].
 	OnFailure OnFailure
 	// Classify decides the kind of an Applier's error. It is not called for errors of the store's own connection, nor for
 	// undecodable events and unknown types, which are permanent. Default: every error is transient.
@@ -46,8 +46,11 @@ type Config struct {
 type OnFailure uint8
 
 const (
+	// KeepWhole is BlockKey, except that a worker which keeps to Spec.WholeAppends applies no part of a commit. It blocks
+	// the key from the start of the commit. If the commit has other keys too, the worker or the tenant waits before it.
+	KeepWhole OnFailure = iota
 	// BlockKey blocks the event's partition key and retries the event later. Other keys continue.
-	BlockKey OnFailure = iota
+	BlockKey
 	// StopConsumer retries the event with backoff while all other events wait. When its attempts are used up, the consumer
 	// stops before the event.
 	StopConsumer
@@ -68,7 +71,7 @@ func (c Config) Validate() error {
 	var f service.ConfigErrors
 	f.Add(c.leaseConfig().Validate())
 	service.NonNegative(&f, "Config.Timeout", c.Timeout, DefaultTimeout)
-	f.Require(c.OnFailure <= StopConsumer, "Config.OnFailure: %d: must be Park or Stop", c.OnFailure)
+	f.Require(c.OnFailure <= StopConsumer, "Config.OnFailure: %d: must be KeepWhole, Park or Stop", c.OnFailure)
 	return f.Err()
 }
 

@@ -12,7 +12,8 @@
 //   - No event is dropped. A failed event blocks its partition key, in the transaction of the checkpoint. Later events
 //     of the key are queued, and applied in order once the failed event has succeeded or an operator has discarded it.
 //     With [StopConsumer], the consumer stops at the failed event instead.
-//   - Blocked keys do not hold up other keys. Between two batches, a worker runs one retry, or as many as fit in 10 ms.
+//   - Blocked keys do not hold up other keys, except at a commit that [KeepWhole] cannot apply without them.
+//     Between two batches, a worker runs one retry, or as many as fit in 10 ms.
 //   - With Spec.SeparatesTenants, a tenant that keeps others waiting, or that has too many blocked keys, gets a backlog.
 //     The checkpoint passes its events, which are applied in log order between the batches of the other tenants.
 //   - An outage of the database, or of a dependency that Config.Classify reports, is waited for indefinitely and uses

@@ -60,7 +60,8 @@ type Batch struct {
 	// More reports that another batch is available at once.
 	More bool
 
-	backlog *backlogSlice // set if the events come from a backlog, and not from a feed
+	backlog *backlogSlice // set if the events come from a backlog or a blocked key's queue, and not from a feed
+	trial   *trial        // set if the events are the commit of a dead letter
 	outline *outline      // set if its transactions must end between appends
 	shared  *logscan.Page // set if other consumers may have the same events; see [Batch.unshared]
 }

@@ -18,7 +18,7 @@ const (
 // isolator finds the event that made a transaction fail, by choosing the size of the next transactions and whether they
 // use savepoints. It does no I/O.
 //
-// With [BlockKey], the worker switches to a savepoint per event. With [StopConsumer], and while a key drains, it halves
+// With [KeepWhole] and [BlockKey], the worker switches to a savepoint per event. With [StopConsumer], and while a key drains, it halves
 // the batch instead. After a timeout it then tries one event at a time, because each halving would cost another
 // timeout.
 type isolator struct {

@@ -27,6 +27,8 @@ type batchLoop struct {
 
 	// holdsQueued is set if queued messages are copied to the store, because the source does not retain them.
 	holdsQueued bool
+	// inQueue is set while the events of a blocked key's queue are applied as a batch.
+	inQueue bool
 
 	appends  appends
 	bursts   bursts
@@ -52,6 +54,19 @@ func (l *batchLoop) run() error {
 		until, err := l.retryBlocked()
 		if err != nil {
 			return err
+		}
+		if l.guardsCommits() && l.Blocked.WaitsAfter(l.Applied().Floor()) {
+			l.close()
+			backoff.Sleep(l.Held, time.Until(backoff.Earliest(l.backlogDue(), until)))
+			if err := l.catchUp(false); err != nil {
+				return err
+			}
+			continue
+		}
+		if l.feed == nil {
+			if err := l.open(); err != nil {
+				return err
+			}
 		}
 		if l.w.spec.Rebuild.replaying() { // its switch, or its first reader, waits for it
 			l.Pace.Attend(demand.Briefly)
@@ -155,14 +170,15 @@ type outcome struct {
 	done      int // number of events that were committed, or that were tried if the transaction failed
 	to        Progress
 	committed bool
-	ran       int // number of those events that were passed to the Applier instead of being skipped
-	lastRan   int // index of the last of those; set only with savepoints
+	ran       int  // number of those events that were passed to the Applier instead of being skipped
+	lastRan   int  // index of the last of those
+	waits     bool // the rest of the batch must wait for a blocked key
 	err       error
 }
 
 // apply commits a batch: in one transaction, or in several if events fail.
 func (l *batchLoop) apply(batch Batch) error {
-	if batch.backlog == nil { // the events of a backlog were counted when they joined it
+	if batch.backlog == nil && batch.trial == nil { // the events of a backlog were counted when they joined it
 		l.Config.Budget.RecordFirstAttempts(l.Retrier.Now(), len(batch.Events))
 		l.findBursts(batch)
 	}
@@ -192,7 +208,7 @@ func (l *batchLoop) apply(batch Batch) error {
 		if l.usesSavepoints() {
 			o = l.applyWithSavepoints(batch, size)
 		} else {
-			o = l.applyOrYield(batch, size)
+			o = l.applyAsBatch(batch, size)
 		}
 		took := time.Since(began)
 		if batch.backlog == nil {
@@ -209,8 +225,11 @@ func (l *batchLoop) apply(batch Batch) error {
 			if l.noteCommitted(batch.Events[:o.done]) {
 				l.w.SetState(lease.Running, "")
 			}
-			if batch.outline != nil && o.done > 0 && o.done < len(batch.Events) {
-				l.cutIfTooLarge(batch.outline, batch.Events[o.done-1].Position.Ordinal())
+			if o.waits && batch.backlog == nil {
+				l.close() // the feed has delivered the rest
+			}
+			if o.waits {
+				return nil
 			}
 			batch = batch.after(o.done)
 			n = len(batch.Events)
@@ -226,12 +245,9 @@ func (l *batchLoop) apply(batch Batch) error {
 
 // handleFailure returns how many events to try after a failed transaction, or the error that ends the term.
 func (l *batchLoop) handleFailure(batch Batch, o outcome) (int, error) {
-	if errors.Is(o.err, errYielded) {
-		return l.afterYield(batch)
-	}
 	failed, ok := errors.AsType[*failedError](o.err)
 	if !ok && o.ran > 1 && isOutOfMemory(o.err) {
-		return l.afterOutOfMemory(batch, max(o.done, o.lastRan+1))
+		return l.afterOutOfMemory(batch, o)
 	}
 	if !ok {
 		return 0, o.err
@@ -246,7 +262,7 @@ func (l *batchLoop) handleFailure(batch Batch, o outcome) (int, error) {
 	if err := l.outlineBatch(batch); err != nil {
 		return 0, err
 	}
-	if l.afterAppendFailure(batch, failed, o.done) {
+	if l.afterAppendFailure(batch, failed, o) {
 		return o.done, nil
 	}
 	events := batch.Events
@@ -287,16 +303,20 @@ func blameHandler(err error) error {
 }
 
 // applyAsBatch applies the first n events with one plan, skipping those of blocked keys.
-func (l *batchLoop) applyAsBatch(ctx context.Context, batch Batch, n int) outcome {
+func (l *batchLoop) applyAsBatch(batch Batch, n int) outcome {
 	s := l.selectEvents(batch, n)
-	o := outcome{done: s.n, to: batch.progressAfter(l.reached, l.Partitions, s.n), ran: len(s.events)}
+	o := outcome{done: s.n, ran: len(s.events), lastRan: len(s.events) - 1, waits: s.waits}
+	o.to = l.progressAfter(batch, o)
 	if len(s.events) == 0 {
 		o.err = l.Commit(o.to, s.changes, l.skipSettings(batch))
 		o.committed = o.err == nil
 		return o
 	}
+	if s.indexes != nil {
+		o.lastRan = s.indexes[o.lastRan]
+	}
 	began := time.Now()
-	o.err = l.transact(ctx, s.events, o.to, s.changes)
+	o.err = l.transact(l.work, s.events, o.to, s.changes)
 	if o.committed = o.err == nil; o.committed {
 		l.w.batchLimit.grow(time.Since(began), l.w.cfg.Timeout, l.Config.BatchSize)
 		l.SetRecovered()
@@ -321,6 +341,7 @@ type selection struct {
 	events  []eventstore.RecordedEvent // the events to apply
 	indexes []int                      // their indexes in the batch; nil if no event was skipped
 	changes *parking.Changes           // records the skipped events
+	waits   bool                       // as in outcome
 }
 
 // selectEvents chooses which of the first n events of a batch to apply. While the worker recovers from an outage, it
@@ -332,10 +353,13 @@ func (l *batchLoop) selectEvents(batch Batch, n int) selection {
 		}
 		return selection{n: n, events: batch.Events[:n]}
 	}
-	s := selection{changes: l.Blocked.Change()}
+	s := selection{changes: l.changesFor(batch)}
 	blockedFrom := l.hold(s.changes, batch.Held)
 	for i, e := range batch.Events[:n] {
 		if l.Recovering() && len(s.events) > 0 && batch.mayEnd(i) {
+			break
+		}
+		if s.waits = l.holdBack(s.changes, batch, i).waits; s.waits {
 			break
 		}
 		s.n = i + 1

@@ -1,14 +1,18 @@
 package consumer
 
-import "time"
+import (
+	"time"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
 
 const (
 	// overlapPatience is how long a worker waits for overlapping commits to leave a gap by themselves.
 	overlapPatience = 100 * time.Millisecond
 	// A worker holds back new transactions for up to firstSeparation, and for twice as long after each failure. A slow
 	// database extends these times.
-	firstSeparation, lastSeparation = 2 * time.Second, 8 * time.Second
-	// After a failure with lastSeparation, a worker shows parts of commits, and tries again once per separationRetry.
+	firstSeparation, lastSeparation = 2 * time.Second, 32 * time.Second
+	// After a failure with lastSeparation, a worker tries again once per separationRetry.
 	separationRetry = time.Minute
 )
 
@@ -17,17 +21,17 @@ const (
 type overlap struct {
 	last  int64         // of the extent, when the worker last saw it
 	due   time.Time     // of the next attempt
-	limit time.Duration // of the next attempt; above lastSeparation if all have failed
+	limit time.Duration // of the next attempt
 	took  time.Duration // by the worker's last attempt that succeeded, on any extent
 }
 
-// endOverlap separates the commits if their extent at the safe head keeps growing. It reports whether it has given up and
-// cut that extent. An extent that does not grow waits for a single transaction, and holding back others would not help.
-func (l *batchLoop) endOverlap(head int64) (cut bool) {
-	o, outline := &l.appends.overlap, &l.appends.outline
-	e, open := outline.commits.extents.SplitAt(head)
+// endOverlap separates the commits if their extent at the safe head keeps growing. An extent that does not grow waits for a
+// single transaction, and holding back others would not help.
+func (l *batchLoop) endOverlap(head int64) {
+	o := &l.appends.overlap
+	e, open := l.appends.outline.Commits.SplitAt(head)
 	if !open || e.Last <= o.last {
-		return false
+		return
 	}
 	now := time.Now()
 	if e.First > o.last {
@@ -35,21 +39,22 @@ func (l *batchLoop) endOverlap(head int64) (cut bool) {
 	}
 	o.last = e.Last
 	if now.Before(o.due) {
-		return false
-	}
-	if o.limit > lastSeparation {
-		o.due = now.Add(separationRetry)
-		o.limit = lastSeparation
-		l.cutExtent(&outline.commits, partOfCommit, e, cutOverlapping)
-		return true
+		return
 	}
 	limit := l.Pool.Latency.Extend(min(max(o.limit, 2*o.took), lastSeparation))
-	if separated, _ := l.eventLog().SeparateCommits(l.Held, limit); separated { // the next read reports an outage
+	separated, err := l.eventLog().SeparateCommits(l.Held, limit) // the next read reports an outage
+	if separated {
 		o.took = time.Since(now)
 		o.due = time.Now().Add(overlapPatience)
-	} else {
-		o.limit *= 2
-		o.due = now.Add(limit + overlapPatience) // another worker may be trying for that long
+		return
 	}
-	return false
+	if pgsql.Is(err, pgsql.LockNotAvailable) {
+		l.w.Logger().Warn("the projection waits, because slow transactions with several appends keep overlapping",
+			"position", e.First, "remedy", "commit soon after a transaction's first append")
+	}
+	o.due = now.Add(limit + overlapPatience) // another worker may be trying for that long
+	if o.limit == lastSeparation {
+		o.due = o.due.Add(separationRetry)
+	}
+	o.limit = min(2*o.limit, lastSeparation)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -63,14 +64,14 @@ func (l *batchLoop) awaitsHandler(key parking.BlockedKey) bool {
 func (l *batchLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 	e := a.DeadLetter.Message
 	var err error
-	if l.w.hangsAt(a.Key.First) && !a.Redriven { // only an operator starts a second handler
+	if l.w.hangsAt(e.Position) && !a.Redriven { // only an operator starts a second handler
 		err = l.timeoutError(&stillRunsError{l.w.cfg.Timeout}, 1)
 	} else {
-		ctx := markInside(l.work, l.w.spec.Ref, a.DeadLetter.Attempts+1)
-		err = l.transact(ctx, []eventstore.RecordedEvent{e}, l.Applied(), a.Success)
+		err = l.retry(a)
 	}
 	if err == nil {
-		l.delivered(ProbeRetried, a.Releases)
+		_, blocked := l.Blocked.Get(a.Key.Key)
+		l.delivered(ProbeRetried, !blocked)
 		return nil, nil
 	}
 	failed, ok := errors.AsType[*failedError](err)
@@ -91,7 +92,9 @@ func (l *batchLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.Fa
 	if err != nil {
 		return nil, nil, err
 	}
-	q.events = l.leftOut.Without(q.events)
+	if len(q.events) > 0 && l.guardsCommits() && !slices.ContainsFunc(q.events, l.deferred) {
+		return nil, nil, l.drainCommits(key, q)
+	}
 	n := l.drainSize(key.Key, q.events[:l.limitSize(len(q.events))])
 	var failed *failedError
 	if n > 0 {
@@ -198,9 +201,25 @@ type queuePage struct {
 	last    bool                // the queue has no more events
 }
 
-// readQueue reads the next page of a key's queue: the events that were skipped, up to the committed checkpoint or
-// the backlog of its tenant.
+// passed returns the position up to which the worker has applied or queued the events of a key. That is the committed
+// checkpoint, unless the key's tenant has a backlog, which is then returned too.
+func (l *batchLoop) passed(key parking.BlockedKey) (eventstore.Position, parking.BlockedKey) {
+	end := l.Applied().At(key.Partition)
+	if b, behind := l.Blocked.Change().BacklogOf(tenancy.OfKey(key.PartitionKey), key.Partition); behind && !b.First.After(end) {
+		return before(b.First), b
+	}
+	return end, parking.BlockedKey{}
+}
+
+// readQueue reads the next page of a key's queue, without the discarded events.
 func (l *batchLoop) readQueue(key parking.BlockedKey) (queuePage, error) {
+	q, err := l.readSkipped(key)
+	q.events = l.leftOut.Without(q.events)
+	return q, err
+}
+
+// readSkipped reads the next page of the events that were skipped for a key.
+func (l *batchLoop) readSkipped(key parking.BlockedKey) (queuePage, error) {
 	limit := l.Config.BatchSize
 	if l.Recovering() {
 		limit = 1
@@ -211,10 +230,7 @@ func (l *batchLoop) readQueue(key parking.BlockedKey) (queuePage, error) {
 	if l.holdsQueued {
 		return l.readHeld(q, key.Key, limit)
 	}
-	end := l.Applied().At(key.Partition)
-	if b, behind := l.Blocked.Change().BacklogOf(tenancy.OfKey(key.PartitionKey), key.Partition); behind && !b.First.After(end) {
-		end = before(b.First)
-	}
+	end, _ := l.passed(key)
 	if q.last = !q.through.Before(end); q.last {
 		return q, nil
 	}

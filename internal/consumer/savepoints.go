@@ -44,7 +44,7 @@ func (l *batchLoop) applyWithSavepoints(batch Batch, n int) outcome {
 		first.Queue("SELECT set_config('idle_in_transaction_session_timeout', '2min', true)")
 	}
 	begun := conn.SendBatch(l.work, first)
-	s := savepointTx{l: l, conn: conn, tx: begun.Tx(), began: time.Now(), changes: l.Blocked.Change(), carried: carried, notesEach: notesEach}
+	s := savepointTx{l: l, conn: conn, tx: begun.Tx(), began: time.Now(), changes: l.changesFor(batch), carried: carried, notesEach: notesEach}
 	if err := begun.Close(); err != nil {
 		return outcome{err: l.statementError(conn, err)}
 	}
@@ -56,7 +56,7 @@ func (l *batchLoop) applyWithSavepoints(batch Batch, n int) outcome {
 		return s.outcome
 	}
 	batch.record(s.changes, s.done)
-	s.to = batch.progressAfter(l.reached, l.Partitions, s.done)
+	s.to = l.progressAfter(batch, s.outcome)
 	if s.err = l.commitTx(conn, &pgx.Batch{}, s.to, s.changes); s.err != nil {
 		return s.outcome
 	}
@@ -97,12 +97,19 @@ type savepointTx struct {
 func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 	l := s.l
 	events := batch.Events[:n]
-	appendBegan := s.began
+	screened := false
 	for i := 0; i < n; i++ {
 		e := events[i]
 		s.done = i
 		if batch.mayEnd(i) {
-			appendBegan = time.Now()
+			if s.ran > 0 && (l.Recovering() || s.overdue()) {
+				return nil // the rest gets another transaction
+			}
+			v := l.holdBack(s.changes, batch, i)
+			s.failures = append(s.failures, v.failures...)
+			if screened, s.waits = v.screened, v.waits; v.waits || v.err != nil {
+				return v.err
+			}
 		}
 		if applied := s.applyExtent(batch, i, n); applied > 0 {
 			i += applied - 1
@@ -116,13 +123,6 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 		failed := l.culprits[e.Position]
 		admitted, err := s.carried.admit(events[i : i+1])
 		if failed == nil && !errors.As(err, &failed) {
-			if s.ran > 0 && !batch.mayEnd(i) && s.overdue(appendBegan) {
-				l.cut(batch.outline, e.Position.Ordinal()-1, cutTooSlow)
-				appendBegan = time.Now() // if a commit was cut, its current append gets a timeout of its own
-			}
-			if s.ran > 0 && (l.Recovering() || s.overdue(s.began)) && batch.mayEnd(i) {
-				return nil // the rest gets another transaction
-			}
 			s.ran, s.lastRan = s.ran+1, i
 			plan, err := s.applyOne(admitted[0], l.mayReorder(s.changes, events[i:i+1]))
 			if err == nil {
@@ -146,7 +146,8 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 				return nil
 			}
 		}
-		if l.onFailure == StopConsumer || failed.kind == eventstore.Environment && !batch.mayEnd(i) {
+		undoesCommit := screened && l.culprits[e.Position] == nil // the next transaction holds it back
+		if undoesCommit || l.onFailure == StopConsumer || failed.kind == eventstore.Environment && !batch.mayEnd(i) {
 			s.done = i + 1
 			s.err = failed.at(i)
 			return nil
@@ -156,7 +157,7 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 		}
 		f := l.failure(e, failed.kind, failed.err, 1)
 		if _, blocked := l.Blocked.Get(parking.Key{PartitionKey: e.PartitionKey}); !blocked {
-			if aside, err := l.makeRoom(s.changes, f); err != nil {
+			if aside, err := l.makeRoom(s.changes, f, &e); err != nil {
 				l.Term.ReportFailure(f, 1)
 				return err
 			} else if aside {
@@ -213,7 +214,7 @@ func (s *savepointTx) applyRest(batch Batch, i, n int, failed *failedError) int 
 func (s *savepointTx) applyTogether(events []eventstore.RecordedEvent) bool {
 	l := s.l
 	n := len(events)
-	if n < 2 || l.limitSize(n) < n || s.overdue(s.began) || slices.ContainsFunc(events, s.mayNotRun) {
+	if n < 2 || l.limitSize(n) < n || s.overdue() || slices.ContainsFunc(events, s.mayNotRun) {
 		return false
 	}
 	admitted, err := s.carried.admit(events)
@@ -246,13 +247,13 @@ func (s *savepointTx) mayNotRun(e eventstore.RecordedEvent) bool {
 	if behind && !l.backlogs.draining || !behind && l.bursts.leaving[tenant] {
 		return true
 	}
-	return l.culprits[e.Position] != nil || s.changes.IsBlocked(parking.Key{PartitionKey: e.PartitionKey}) || l.deferred(e)
+	return l.culprits[e.Position] != nil || l.isBlocked(s.changes, &e) || l.deferred(e)
 }
 
-// overdue reports whether Config.Timeout has passed since a time. Notes take time of their own, so they suspend it.
-func (s *savepointTx) overdue(since time.Time) bool {
+// overdue reports whether Config.Timeout has passed in this transaction. Notes take time of their own, so they suspend it.
+func (s *savepointTx) overdue() bool {
 	timeout := s.l.w.cfg.Timeout
-	return timeout > 0 && !s.notesEach && time.Since(since) > timeout
+	return timeout > 0 && !s.notesEach && time.Since(s.began) > timeout
 }
 
 // applyOne applies an event in a savepoint. After [crash.ErrKilled] there is no savepoint to roll back.
@@ -303,6 +304,9 @@ func (t *term) applyInSavepoint(conn *service.Conn, tx pgx.Tx, events []eventsto
 			r.last.Queue(sql)
 		}
 		if r.err = conn.SendBatch(t.work, r.last).Close(); r.err == nil {
+			if p, ok := r.plan.(Partial); ok && p.Unfinished() {
+				return t.applyInSavepoint(conn, tx, events, reordered)
+			}
 			return r.plan, nil
 		}
 	}

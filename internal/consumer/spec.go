@@ -45,9 +45,11 @@ type Spec struct {
 	Ordered bool
 	// FromLog does the same for an Applier that does not depend on the order.
 	FromLog bool
-	// WholeAppends, if set, reports whether readers see the Applier's effects. A worker that reads the whole log then ends
-	// its transactions only between appends.
-	WholeAppends func() bool
+	// WholeAppends is set if readers see the Applier's effects, now or after a switch. A worker that reads the whole log then
+	// ends its transactions only between commits.
+	WholeAppends bool
+	// HasTenants lets a tenant wait alone before a commit that [KeepWhole] holds back, even without SeparatesTenants.
+	HasTenants bool
 	// ByTenant gives all events of a tenant the partition key control.TenantKey. It needs Ordered and one segment.
 	ByTenant bool
 	// SeparatesTenants, if set, is called at the start of each lease term. It reports that no effect of the Applier depends
@@ -96,6 +98,9 @@ func (r Rebuild) replaying() bool { return r.Inactive || r.Incomplete != nil && 
 // partial reports whether the worker's progress is not the one that readers see, because its build is inactive or it is
 // one of several segments.
 func (s Spec) partial() bool { return s.Rebuild.Inactive || s.Segments > 1 }
+
+// readsLog reports whether the worker reads a [Stream] as a log.
+func (s Spec) readsLog() bool { return s.partial() || s.Ordered || s.FromLog }
 
 // Applier turns events into effects. One goroutine at a time calls its methods, apart from abandoned calls that are
 // still running; see Config.Timeout.

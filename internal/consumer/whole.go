@@ -1,9 +1,9 @@
 package consumer
 
 import (
+	"errors"
 	"slices"
 	"sort"
-	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -33,24 +33,17 @@ type appends struct {
 	outline outline
 	open    []eventstore.RecordedEvent // read, but their extent continues
 	overlap overlap
-
-	cuts     int
-	warning  string
-	warnedAt time.Time
 }
 
 // keepsWhole reports whether transactions must end between appends. The partitions of a broker and the segments of a
 // projection advance separately, so they cannot.
 func (l *batchLoop) keepsWhole() bool {
 	spec := &l.w.spec
-	if spec.WholeAppends == nil || spec.Segments > 1 || l.holdsQueued {
+	if !spec.WholeAppends || spec.Segments > 1 || l.holdsQueued {
 		return false
 	}
-	switch l.feed.(type) {
-	case *LogFeed, *ceilingFeed:
-		return spec.WholeAppends()
-	}
-	return false
+	_, stream := l.w.source.(Stream)
+	return !stream || spec.readsLog() || spec.Rebuild.Ceiling != nil
 }
 
 // openAt returns the extent that continues after end, the last position read. first is that of the first uncommitted
@@ -65,13 +58,13 @@ func (l *batchLoop) openAt(first, end eventstore.Position) (_ eventlog.Extent, o
 	return l.extentAt(&l.appends.outline, first.Ordinal(), end.Ordinal())
 }
 
-// extentAt returns the extent that keeps a transaction from ending after end. If there is none, it must end there.
+// extentAt returns the extent that keeps a transaction from ending after end. It looks back only as far as the longest
+// append, so the extent may begin earlier.
 func (l *batchLoop) extentAt(o *outline, first, end int64) (_ eventlog.Extent, splits bool, _ error) {
 	if err := l.readOutline(o, max(first, end-eventlog.MaxExtent), end); err != nil {
 		return eventlog.Extent{}, false, err
 	}
-	l.cutIfTooLarge(o, end)
-	e, splits := o.splitAt(end)
+	e, splits := o.SplitAt(end)
 	return e, splits, nil
 }
 
@@ -83,11 +76,14 @@ func (l *batchLoop) withoutOpen(batch Batch) (Batch, error) {
 		return batch, nil
 	}
 	batch.outline = &l.appends.outline
-	e, open, err := l.openAt(batch.Events[0].Position, batch.Floor)
-	if err == nil && !batch.More && l.endOverlap(batch.Floor.Ordinal()) {
-		e, open = batch.outline.splitAt(batch.Floor.Ordinal())
-	}
+	_, open, err := l.openAt(batch.Events[0].Position, batch.Floor)
 	if open {
+		err = l.readOutline(batch.outline, batch.Events[0].Position.Ordinal(), batch.Floor.Ordinal())
+	}
+	if err == nil && !batch.More {
+		l.endOverlap(batch.Floor.Ordinal())
+	}
+	if e, splits := batch.outline.SplitAt(batch.Floor.Ordinal()); open && splits {
 		n := countThrough(batch.Events, e.First-1)
 		l.appends.open = batch.Events[n:]
 		batch.Events = slices.Clip(batch.Events[:n])
@@ -127,7 +123,10 @@ func (b Batch) fit(n int) int {
 	if b.outline == nil || n <= 0 || n >= len(b.Events) {
 		return n
 	}
-	e, splits := b.outline.splitAt(b.Events[n].Position.Ordinal() - 1)
+	if b.trial != nil {
+		return len(b.Events)
+	}
+	e, splits := b.outline.SplitAt(b.Events[n].Position.Ordinal() - 1)
 	if !splits {
 		return n
 	}
@@ -149,7 +148,7 @@ func (b Batch) smallest() []eventstore.RecordedEvent {
 func (l *batchLoop) wholeSize(batch Batch, n int) (int, error) {
 	if !l.usesSavepoints() {
 		n = l.limitSize(n)
-		if n == len(batch.Events) && !l.Recovering() {
+		if n == len(batch.Events) && !l.Recovering() && !l.meetsBlockedKey(batch) {
 			return n, nil
 		}
 	}
@@ -165,43 +164,47 @@ func (b Batch) appendAt(i int) []eventstore.RecordedEvent {
 	if b.outline == nil {
 		return nil
 	}
-	e, splits := b.outline.appends.splitAt(b.Events[i].Position.Ordinal())
+	e, splits := b.outline.Appends.SplitAt(b.Events[i].Position.Ordinal())
 	if !splits || countThrough(b.Events, e.First-1) != i {
 		return nil
 	}
 	return b.Events[i:countThrough(b.Events, e.Last)]
 }
 
-// afterOutOfMemory returns the size to try after a transaction for the first n events has exhausted the server's memory
-// or its table of locks.
-func (l *batchLoop) afterOutOfMemory(batch Batch, n int) (int, error) {
+// afterOutOfMemory returns the size to try after a transaction has exhausted the server's memory or its table of locks. If
+// no smaller transaction is whole, the commit has failed.
+func (l *batchLoop) afterOutOfMemory(batch Batch, o outcome) (int, error) {
 	if err := l.outlineBatch(batch); err != nil {
 		return 0, err
 	}
-	if n <= len(batch.smallest()) {
-		l.cut(batch.outline, batch.Events[0].Position.Ordinal(), cutOutOfMemory)
+	if n := max(o.done, o.lastRan+1); n > len(batch.smallest()) {
+		l.w.batchLimit.shrinkForMemory(n)
+		return n / 2, nil
 	}
-	l.w.batchLimit.shrinkForMemory(n)
-	return max(n/2, 1), nil
+	o.err = &failedError{index: batch.blame(o), kind: eventstore.Transient, err: errOutOfMemory}
+	return l.handleFailure(batch, o)
+}
+
+var errOutOfMemory = errors.New("the events of its commit need more locks or memory together than PostgreSQL has: raise max_locks_per_transaction")
+
+// blame returns the index of the event that stands for a transaction which has failed as a whole.
+func (b Batch) blame(o outcome) int {
+	if b.trial != nil {
+		return countThrough(b.Events, b.trial.DeadLetter.Message.Position.Ordinal()) - 1
+	}
+	return o.lastRan
 }
 
 // afterAppendFailure adapts the search for a failed event to a transaction that cannot get smaller without splitting an
 // append. It reports whether to repeat the transaction with savepoints, which tell its events apart.
-func (l *batchLoop) afterAppendFailure(batch Batch, failed *failedError, tried int) (repeat bool) {
-	if n := len(batch.smallest()); failed.index >= 0 || n < 2 || tried > n {
-		return false
+func (l *batchLoop) afterAppendFailure(batch Batch, failed *failedError, o outcome) (repeat bool) {
+	switch n := len(batch.smallest()); {
+	case failed.index >= 0 || n < 2 || o.done > n || o.ran == 0:
+	case l.usesSavepoints(): // the commit itself has failed
+		failed.index, failed.kind = batch.blame(o), l.kindOf(failed.err)
+	case l.onFailure == StopConsumer: // the other policies turn to savepoints anyway
+		l.savepointBatches = 1
+		return true
 	}
-	if l.usesSavepoints() || l.w.spec.Ordered && l.onFailure == StopConsumer { // the commit has failed, or the plan may be [Partial]
-		why := cutFailed
-		if failed.timedOut {
-			why = cutTooSlow
-		}
-		l.cut(batch.outline, batch.Events[0].Position.Ordinal(), why)
-		return false
-	}
-	if l.onFailure == BlockKey {
-		return false // it turns to savepoints anyway
-	}
-	l.savepointBatches = 1
-	return true
+	return false
 }

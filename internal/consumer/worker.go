@@ -57,7 +57,7 @@ func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worke
 	w.Worker = lease.NewWorker(lease.Spec{
 		Ref: registry.Ref(spec.Ref), Segment: spec.Segment, Partitions: spec.Partitions, OwnerSuffix: spec.OwnerSuffix,
 		StandbyReason: spec.StandbyReason, LazyStandbyReason: spec.LazyStandbyReason, StopWithSiblings: true,
-		SplitsBacklogs: spec.Segments > 1 && spec.SeparatesTenants != nil,
+		SplitsBacklogs: spec.Segments > 1 && (spec.SeparatesTenants != nil || spec.HasTenants),
 		Run:            w.runTerm, Hung: w.describeHung, Obstacle: spec.Obstacle, Source: reported, Settles: true,
 	}, shared)
 	return w
@@ -95,7 +95,7 @@ func (w *Worker) newTerm(lt *lease.Term) *term {
 		t.filter = w.spec.Select()
 	}
 	_, stream := w.source.(Stream)
-	t.setsAside = w.spec.SeparatesTenants != nil && w.spec.SeparatesTenants() && w.cfg.OnFailure == BlockKey && !stream && sourceName(w.source) == ""
+	t.setsAside = w.spec.SeparatesTenants != nil && w.spec.SeparatesTenants() && w.cfg.OnFailure != StopConsumer && !stream && sourceName(w.source) == ""
 	return t
 }
 
@@ -188,7 +188,7 @@ func (t *term) follower(from Progress) Follower {
 
 // openFeed starts reading after from, and returns the context for [Feed.Next].
 func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Feed, error) {
-	if stream, ok := t.w.source.(Stream); ok && !t.w.spec.partial() && !t.w.spec.Ordered && !t.w.spec.FromLog {
+	if stream, ok := t.w.source.(Stream); ok && !t.w.spec.readsLog() {
 		follower := t.follower(from)
 		if applier := t.w.spec.Applier; applier != nil && applier.Relaxed() {
 			follower.Pace = t.Pace

@@ -99,7 +99,7 @@ func (l *Letters) discard(ctx context.Context, tx pgx.Tx, id uuid.UUID, o Option
 	switch {
 	case err != nil:
 		return err
-	case segment != nil && (waiting == nil || waiting.First != dl.Position):
+	case segment != nil && (waiting == nil || waiting.First.After(dl.Position)): // its commit can begin earlier
 		return refuse("discard", id, "it no longer blocks its key: check its state and try again")
 	}
 	switch ok, err := l.owner(dl.Consumer, dl.Version).Discard(ctx, tx, dl.stored(), o.by()); {

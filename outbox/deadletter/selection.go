@@ -148,7 +148,8 @@ func (s Selection) matchSQL(o parking.Owner, keep string) (string, []any) {
 WITH planned AS MATERIALIZED (SELECT r.topic, r.sequence FROM (`+parking.PlannedSQL+`) r WHERE %s),
 m AS MATERIALIZED (
   SELECT l.letter, row_number() OVER (ORDER BY l.position, l.topic) AS nth, (l.topic, l.sequence) IN (SELECT topic, sequence FROM planned) AS planned,
-         coalesce(p.first_position = l.position, true) AS first, p.queued
+         coalesce(p.first_position = l.position OR p.first_position < l.position AND NOT EXISTS (
+           `+parking.OpenOfKeySQL("l.consumer", "l.version", "l.topic", "l.sequence")+` AND own.position < l.position), true) AS first, p.queued
     FROM {schema}.letters l
     LEFT JOIN LATERAL (`+parking.BlockedKeySQL("l.consumer", "l.version", "l.topic", "l.sequence")+`) p ON true
    WHERE %s AND %s)

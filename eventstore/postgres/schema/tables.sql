@@ -312,6 +312,7 @@ CREATE TABLE {schema}.joined_appends (
   last_position  bigint NOT NULL,
   PRIMARY KEY (last_position)
 );
+CREATE INDEX joined_appends_wide ON {schema}.joined_appends (last_position) WHERE (last_position - first_position) >= 20000;
 
 CREATE TABLE {schema}.keyring (
   one      boolean NOT NULL DEFAULT true,
@@ -566,11 +567,13 @@ CREATE TABLE {schema}.parked (
   hash           bigint,  -- FNV-1a of the sequence, by which a token names a stream; null: not known
   since          timestamptz NOT NULL DEFAULT clock_timestamp(),
   last_partition integer,  -- of a backlog, which begins at partition; null for a key
+  holds_from     bigint,
   PRIMARY KEY (consumer, version, topic, sequence),
   CONSTRAINT parked_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
 CREATE INDEX parked_backlogs ON {schema}.parked (consumer, version) WHERE last_partition IS NOT NULL;
 CREATE INDEX parked_first ON {schema}.parked (consumer, version, first_position);
+CREATE INDEX parked_holders ON {schema}.parked (consumer, version) WHERE holds_from IS NOT NULL;
 CREATE INDEX parked_partition ON {schema}.parked (consumer, version, partition);
 CREATE INDEX parked_tenant ON {schema}.parked ({schema}.tenant_of(sequence), consumer, version);
 

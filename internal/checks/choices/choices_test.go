@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -42,6 +43,7 @@ type speedups = []ability.Speedup
 var choices = []choice{
 	{name: "inline view", apply: func(p *program) { p.inlineView = true }},
 	{name: "view from the log", apply: func(p *program) { p.fromLog = true }},
+	{name: "parks single events", apply: func(p *program) { p.Projections.OnFailure = projection.Park }},
 	{name: "shared IDs", apply: func(p *program) { p.sharedIDs = true }},
 	{name: "unrelated inline view", apply: func(p *program) { p.unrelatedView = true }},
 	{name: "inline handler", apply: func(p *program) { p.inlineHandler = true },

@@ -124,8 +124,6 @@ var viewsUnstorable = []struct {
 	field string
 	line  viewsLine
 }{
-	{"Note", viewsLine{Note: "\x00"}},
-	{"Note", viewsLine{Note: "\xff"}},
 	{"Ratio", viewsLine{Ratio: math.NaN()}},
 	{"At", viewsLine{At: time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC)}},
 }

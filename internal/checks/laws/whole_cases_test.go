@@ -16,8 +16,6 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-const wholeWarning = "readers may see a part of an append"
-
 func wholeOne(form wholeForm) wholeProgram {
 	return wholeProgram{Projections: []wholeProjection{{Form: form, Credits: true}}}
 }
@@ -39,26 +37,21 @@ func TestWholeAppendAroundTheSafeHead(t *testing.T) {
 	w.settle()
 }
 
-func TestWholeAppendUpToTheLimit(t *testing.T) {
+func TestWholeAppendsOfTheLargestSize(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWholeWorld(t, wholeOne(wholeView), wholeHooks{})
-	w.exempt = map[string]bool{"a3": true, "a4": true}
 	w.run()
 	w.append(w.app.Store(), wholeAppend{Events: 3})
 	w.settle()
-	w.interleave(wholeAppend{Events: 9999, Streams: 5}, wholeAppend{Events: 10_000}, func() {})
-	w.settle()
-	if strings.Contains(w.log.String(), wholeWarning) {
-		t.Error("an append within the limit was logged as cut")
+	for _, gap := range []int{0, 15_000} {
+		w.interleave(wholeAppend{Events: 9999, Streams: 5}, wholeAppend{Events: 10_000, gap: gap}, func() {})
+		w.append(w.app.Store(), wholeAppend{Events: 1200})
+		w.settle()
 	}
-	w.interleave(wholeAppend{Events: 9999, Streams: 5}, wholeAppend{Events: 10_000, gap: 1}, func() {})
-	w.append(w.app.Store(), wholeAppend{Events: 1200})
-	w.settle()
-	w.waitForLog("more than 20,000 positions")
 }
 
-func TestWholeAppendThatIsTooSlowIsCutAndLogged(t *testing.T) {
+func TestWholeAppendThatTakesLongerThanTheTimeout(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, stop := range []bool{false, true} {
@@ -69,11 +62,9 @@ func TestWholeAppendThatIsTooSlowIsCutAndLogged(t *testing.T) {
 			_, err := tx.Exec(ctx, "SELECT pg_sleep(0.02)")
 			return err
 		}})
-		w.exempt["a0"] = true
 		w.append(w.app.Store(), wholeAppend{Events: 80})
 		w.run()
 		w.settle()
-		w.waitForLog("raise projection.Config.Timeout")
 	}
 }
 
@@ -129,8 +120,8 @@ func TestWholeAppendsInTheBacklogOfATenant(t *testing.T) {
 	w.waitForLog("a large append has kept all tenants waiting")
 }
 
-// The handler needs more than the half second after which the commit would yield to another tenant.
-func TestWholeCommitOfATenantWithoutNeighbours(t *testing.T) {
+// Another tenant has work while the handler takes a second for the commit.
+func TestWholeCommitOfASlowTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	program := wholeOne(wholeHandler)
@@ -141,14 +132,12 @@ func TestWholeCommitOfATenantWithoutNeighbours(t *testing.T) {
 		return err
 	}})
 	w.append(w.app.Store(), wholeAppend{Events: 1200, Streams: 30, Commit: wholeInApp})
+	w.append(w.app.Store(), wholeAppend{Events: 2, Tenant: 1})
 	w.run()
 	w.settle()
-	if strings.Contains(w.log.String(), "readers may see a part") {
-		t.Errorf("the commit was cut:\n%s", w.log.String())
-	}
 }
 
-// The throttled rebuild passes its target, and the view that it replaces, in the middle of an append.
+// The throttled rebuild passes its target, and the view that it replaces, with an append that exceeds its rate.
 func TestWholeAppendsAtTheSwitchAfterARebuild(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -14,17 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-const commitWarning = "readers may see a part of a commit"
-
-func (w *wholeWorld) wantNoWarning(warnings ...string) {
-	w.t.Helper()
-	for _, warning := range warnings {
-		if strings.Contains(w.log.String(), warning) {
-			w.t.Errorf("the log says %q", warning)
-		}
-	}
-}
-
 // openCommit is a caller's transaction that has stored the first of two appends.
 type openCommit struct {
 	w      *wholeWorld
@@ -71,7 +60,6 @@ func TestWholeCommitInBatchesOfOne(t *testing.T) {
 	}
 	w.run()
 	w.settle()
-	w.wantNoWarning(commitWarning, wholeWarning)
 }
 
 func TestWholeCommitAroundTheSafeHead(t *testing.T) {
@@ -166,38 +154,49 @@ func TestWholeCommitsThatAlwaysOverlap(t *testing.T) {
 		w.relay(true, "the view advances while the transactions overlap", func() bool { return len(w.read(0)) > shown })
 		w.settle()
 	}
-	w.wantNoWarning(commitWarning, wholeWarning)
 }
 
-func TestWholeCommitsThatCannotBeSeparatedAreCutAndLogged(t *testing.T) {
+func TestWholeCommitsThatCannotBeSeparatedAreAwaitedAndLogged(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWholeWorld(t, wholeOne(wholeView), wholeHooks{})
-	w.cutsCommits = true
 	w.run()
-	w.relay(false, "the view advances while the transactions overlap", func() bool { return len(w.read(0)) > 0 })
+	w.relay(false, "the view says why it waits", func() bool {
+		return strings.Contains(w.log.String(), "slow transactions with several appends keep overlapping")
+	})
 	w.settle()
-	w.waitForLog("slow transactions with several appends keep overlapping")
-	w.wantNoWarning(wholeWarning)
 }
 
-// Each append has a name of its own, so the oracle still checks that it is whole.
-func TestWholeAppendsOfACommitThatIsTooLarge(t *testing.T) {
+func TestWholeCommitThatIsTooLargeIsRefused(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	program := wholeOne(wholeView)
-	program.BatchSize = 333
-	w := newWholeWorld(t, program, wholeHooks{})
-	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
-		for range 21 {
-			w.append(w.app.WithTx(tx), wholeAppend{Events: 1000})
+	w := newWholeWorld(t, wholeOne(wholeView), wholeHooks{})
+	w.append(w.app.Store(), wholeAppend{Events: 20_000, Streams: 4, Commit: wholeInApp})
+	for _, commit := range []wholeCommit{wholeInApp, wholeInStore} {
+		writes := w.writes(wholeAppend{Events: 20_001, Streams: 3})
+		err := pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error { return appendEach(t.Context(), w.inTx(tx, commit), writes) })
+		if !errors.Is(err, eventstore.ErrInvalid) || !strings.Contains(err.Error(), "20001 events") || !strings.Contains(err.Error(), "several transactions") {
+			t.Errorf("%s: got %v, want an error with the number of events and the remedy", commit, err)
 		}
-		return nil
-	}))
+		delete(w.sizes, "a1")
+	}
 	w.run()
 	w.settle()
-	w.waitForLog(commitWarning)
-	w.wantNoWarning(wholeWarning)
+}
+
+// The positions between the two appends are more than a worker ever looks ahead.
+func TestWholeCommitBesideAnImport(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w := newWholeWorld(t, wholeOne(wholeView), wholeHooks{})
+	open := w.mustBegin()
+	for range 5 {
+		w.append(w.app.Store(), wholeAppend{Events: 5000, Streams: 5})
+	}
+	livetest.Exec(t, w.pool, "SELECT count(nextval('daybook.log_position')) FROM generate_series(1, 100000)")
+	open.finish()
+	w.run()
+	w.settle()
 }
 
 // A process that lacks an inline view queues its events, and the next append of another process folds some of them.
@@ -223,7 +222,7 @@ func TestWholeCommitsInTheQueueOfAnInlineView(t *testing.T) {
 }
 
 // The constraint holds only for whole appends, and the third of this commit breaks it.
-func TestWholeAppendsOfACommitThatHasAFailure(t *testing.T) {
+func TestWholeCommitThatHasAFailureIsHeld(t *testing.T) {
 	t.Parallel()
 	w := newWholeWorld(t, wholeOne(wholeView), wholeHooks{})
 	livetest.Exec(t, w.pool, "ALTER TABLE readmodels.parts0_v1 ADD CHECK (debits = credits)")
@@ -233,13 +232,15 @@ func TestWholeAppendsOfACommitThatHasAFailure(t *testing.T) {
 		}
 		return nil
 	}))
-	delete(w.sizes, "a2")
 	w.run()
-	w.settle()
+	livetest.Until(t, w.pool, "the event of the third append is the dead letter", "SELECT EXISTS (SELECT FROM daybook.letters WHERE stream_id = 'account-a2.0')")
+	if rows := w.read(0); len(rows) > 0 {
+		t.Errorf("the view shows %v of the commit", rows)
+	}
 }
 
 // A real lack of room for locks would fail the other tests on this server, so the handler raises the server's error.
-func TestWholeAppendThatNeedsTooManyLocksIsCutAndLogged(t *testing.T) {
+func TestWholeAppendThatNeedsTooManyLocksIsHeld(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, stop := range []bool{false, true} {
@@ -261,13 +262,13 @@ END $$`)
 		}
 		w.run()
 		w.settle()
-		w.wantNoWarning(commitWarning, wholeWarning)
-		w.mu.Lock()
-		w.exempt["a12"] = true
-		w.mu.Unlock()
 		w.append(w.app.Store(), wholeAppend{Events: 200, Streams: 3})
-		w.settle()
-		w.waitForLog("raise max_locks_per_transaction")
+		livetest.Until(t, w.pool, "the projection waits with the remedy", `
+SELECT EXISTS (SELECT FROM daybook.letters WHERE state = 'parked' AND errors[1] LIKE '%raise max_locks_per_transaction')
+    OR EXISTS (SELECT FROM daybook.consumers WHERE state = 'stopped' AND reason LIKE '%raise max_locks_per_transaction')`)
+		if rows := w.read(0); len(rows) != 12 {
+			t.Errorf("the projection shows %d appends, want 12", len(rows))
+		}
 	}
 }
 

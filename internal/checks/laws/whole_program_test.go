@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
@@ -35,14 +36,29 @@ type (
 var wholeEvents = eventstore.NewCatalog(
 	eventstore.TypeOf[wholeDebit]("whole.debit"), eventstore.TypeOf[wholeCredit]("whole.credit"), eventstore.TypeOf[wholePause]("whole.pause"))
 
-// wholeFault is what a handler does when it first gets an event.
+// wholeFault is what a handler does when it first gets an event. A fold panics instead, unless it is inline.
 type wholeFault string
 
 const (
 	wholeError      wholeFault = "error"
+	wholeLasting    wholeFault = "lasting" // an error in the first wholeLastingRuns runs
 	wholeOutage     wholeFault = "outage"
 	wholeDisconnect wholeFault = "disconnect"
 )
+
+const wholeLastingRuns = 4
+
+// wholeRuns counts the runs of each append's faulty event in one projection.
+type wholeRuns struct{ sync.Map }
+
+func (r *wholeRuns) fails(part wholePart) bool {
+	if part.Fault == "" {
+		return false
+	}
+	runs, _ := r.LoadOrStore(part.Append, new(atomic.Int64))
+	n := runs.(*atomic.Int64).Add(1)
+	return n == 1 || part.Fault == wholeLasting && n <= wholeLastingRuns
+}
 
 var errWholeOutage = errors.New("the provider is down")
 
@@ -67,7 +83,7 @@ type wholeProgram struct {
 	Projections []wholeProjection
 	BatchSize   int
 	Tenants     bool
-	Stop        bool
+	Stop, Park  bool // Stop takes precedence
 	Subscribes  bool // its projections then have FromLog
 	FixedClock  bool
 	Timeout     time.Duration
@@ -87,7 +103,8 @@ func wholePrograms() *rapid.Generator[wholeProgram] {
 			Projections: rapid.SliceOfN(projections, 2, 3).Draw(t, "projections"),
 			BatchSize:   rapid.SampledFrom([]int{0, 7, 64, 1}).Draw(t, "batch size"),
 			Tenants:     rapid.Bool().Draw(t, "tenants"),
-			Stop:        rapid.Bool().Draw(t, "stop"),
+			Stop:        rapid.IntRange(0, 3).Draw(t, "stop") == 3,
+			Park:        rapid.IntRange(0, 7).Draw(t, "park") == 7,
 			Subscribes:  rapid.IntRange(0, 3).Draw(t, "source") == 3,
 			FixedClock:  rapid.Bool().Draw(t, "fixed clock"),
 
@@ -117,9 +134,11 @@ func (p wholeProgram) newApp(pool *pgxpool.Pool, hooks wholeHooks) (_ *daybook.A
 		return eventstore.Transient
 	}}
 	cfg.Store.ViewInterval = p.ViewInterval
+	cfg.Projections.RetryBase = 10 * time.Millisecond
 	if p.Stop {
 		cfg.Projections.OnFailure = projection.Stop
-		cfg.Projections.Attempts = 3
+	} else if p.Park {
+		cfg.Projections.OnFailure = projection.Park
 	}
 	if p.FixedClock {
 		start := time.Now()
@@ -147,9 +166,13 @@ func (p wholeProgram) newApp(pool *pgxpool.Pool, hooks wholeHooks) (_ *daybook.A
 func (p wholeProgram) view(name string, v wholeProjection, hooks wholeHooks) projection.View[string, wholeRow] {
 	view := projection.View[string, wholeRow]{Name: name, Version: 1, Events: wholeEvents, Inline: v.Form == wholeInline}
 	view.FromLog = p.Subscribes
+	var runs wholeRuns
 	view.Folds = append(view.Folds, projection.On(
 		func(e projection.Event[wholeDebit]) string { return e.Payload.Append },
-		func(r wholeRow, _ projection.Event[wholeDebit]) wholeRow {
+		func(r wholeRow, e projection.Event[wholeDebit]) wholeRow {
+			if !view.Inline && runs.fails(wholePart(e.Payload)) {
+				panic("the fold has failed")
+			}
 			if hooks.fold != nil {
 				hooks.fold()
 			}
@@ -164,16 +187,14 @@ func (p wholeProgram) view(name string, v wholeProjection, hooks wholeHooks) pro
 }
 
 func (p wholeProgram) handler(name string, v wholeProjection, hooks wholeHooks) projection.Projection {
-	var failed sync.Map // by append
+	var runs wholeRuns
 	handle := func(ctx context.Context, tx pgx.Tx, part wholePart, add wholeRow) error {
 		if hooks.handle != nil {
 			if err := hooks.handle(ctx, tx, part); err != nil {
 				return err
 			}
-		} else if part.Fault != "" {
-			if _, again := failed.LoadOrStore(part.Append, true); !again {
-				return part.Fault.raise(ctx, tx)
-			}
+		} else if runs.fails(part) {
+			return part.Fault.raise(ctx, tx)
 		}
 		_, err := tx.Exec(ctx, "INSERT INTO "+name+" (key, debits, credits) VALUES ($1, $2, $3)", part.Append, add.Debits, add.Credits)
 		return err

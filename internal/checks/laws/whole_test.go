@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -39,7 +38,8 @@ func wholeSteps(kinds ...wholeStepKind) *rapid.Generator[[]wholeStep] {
 			Events:  rapid.SampledFrom([]int{2, 9, 3, 70, 1, 12, 130, 600}).Draw(t, "events"),
 			Streams: rapid.IntRange(1, 9).Draw(t, "streams"),
 			Tenant:  rapid.IntRange(0, 1).Draw(t, "tenant"),
-			Fault:   rapid.SampledFrom([]wholeFault{5: wholeError, wholeOutage, wholeDisconnect, ""}).Draw(t, "fault"),
+			Fault:   rapid.SampledFrom([]wholeFault{4: wholeError, wholeLasting, wholeOutage, wholeDisconnect, ""}).Draw(t, "fault"),
+			Shares:  rapid.Bool().Draw(t, "shares a stream"),
 			Commit:  rapid.SampledFrom([]wholeCommit{wholeInApp, wholeSingle, wholeInStore, wholeSingle}).Draw(t, "commit"),
 		}
 	})
@@ -48,32 +48,12 @@ func wholeSteps(kinds ...wholeStepKind) *rapid.Generator[[]wholeStep] {
 	}), 1, 3)
 }
 
-// withoutLargeCommit leaves out an exception of the law: concurrent commits with 1,000 events of one tenant can yield to
-// another tenant.
-func withoutLargeCommit(appends []wholeAppend) []wholeAppend {
-	if !slices.ContainsFunc(appends, func(a wholeAppend) bool { return a.Commit != wholeSingle }) {
-		return appends
-	}
-	appends = slices.Clone(appends)
-	var events [2]int
-	for i := range appends {
-		a := &appends[i]
-		if events[a.Tenant]+a.Events > 950 {
-			a.Events = 2
-		}
-		events[a.Tenant] += a.Events
-	}
-	return appends
-}
-
 func (w *wholeWorld) play(steps []wholeStep) {
 	for _, step := range steps {
-		if w.Tenants && step.Kind != wholeInTurn {
-			step.Appends = withoutLargeCommit(step.Appends)
-		}
 		switch step.Kind {
 		case wholeInTurn:
 			for _, a := range step.Appends {
+				a.inTurn = true
 				w.append(w.app.Store(), a)
 			}
 		case wholeInterleaved:

@@ -26,7 +26,8 @@ type wholeAppend struct {
 	Tenant          int
 	Fault           wholeFault
 	Commit          wholeCommit
-	pauses          bool
+	Shares          bool // its first stream is that of other appends, if it is stored in turn
+	inTurn, pauses  bool
 	gap             int // the positions that rolled-back transactions take before it, if it interleaves
 }
 
@@ -55,8 +56,6 @@ type wholeWorld struct {
 	mu     sync.Mutex
 	sizes  map[string]wholeRow
 	exempt map[string]bool // the appends that may show in part
-
-	cutsCommits bool // any commit may show in part
 }
 
 // wholePauseSQL holds an append at its wholePause while the test has the lock.
@@ -120,7 +119,7 @@ func (w *wholeWorld) read(i int) map[string]wholeRow {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for key, row := range seen {
-		if row != want[key] && !w.exempt[key] && !w.cutsCommits && !w.t.Failed() {
+		if row != want[key] && !w.exempt[key] && !w.t.Failed() {
 			w.t.Errorf("%s shows %+v of the append %s, which has %+v", wholeName(i), row, key, want[key])
 		}
 	}
@@ -188,7 +187,7 @@ func (w *wholeWorld) writes(a wholeAppend) []eventstore.Write {
 	w.mu.Lock()
 	name := fmt.Sprint("a", len(w.sizes))
 	w.sizes[name] = wholeRow{Debits: (a.Events + 1) / 2, Credits: a.Events / 2}
-	if a.Fault == wholeError && !w.Stop { // it has a dead letter
+	if w.Park && (a.Fault != "" || a.Shares) { // it may have a dead letter, or wait behind one
 		w.exempt[name] = true
 	}
 	w.mu.Unlock()
@@ -196,10 +195,14 @@ func (w *wholeWorld) writes(a wholeAppend) []eventstore.Write {
 	writes := make([]eventstore.Write, min(max(a.Streams, 1), a.Events))
 	for i := range writes {
 		stream := eventstore.StreamID{Category: "account", ID: fmt.Sprint(name, ".", i)}
+		expected := eventstore.NoStream
+		if i == 0 && a.Shares && a.inTurn {
+			stream.ID, expected = "shared", eventstore.AnyVersion
+		}
 		if w.Tenants {
 			stream = stream.InTenant(fmt.Sprint("tenant", a.Tenant))
 		}
-		writes[i] = eventstore.To(stream, eventstore.NoStream)
+		writes[i] = eventstore.To(stream, expected)
 	}
 	for i := range a.Events {
 		events := []any{wholeDebit{Append: name}}

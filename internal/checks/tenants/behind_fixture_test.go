@@ -90,21 +90,26 @@ func (f *behindFixture) start(t *testing.T, cfg daybook.Config, register func(*d
 	}
 }
 
-// enter appends n events in one transaction, to as many streams as given. Slow events get small appends, because other
-// tenants wait while one append is applied.
+// enter appends n events to as many streams as given, and consumers see all of them at once. Slow events get small commits,
+// because other tenants wait while one is applied. Poison gets a commit for each event, which then blocks only its key.
 func enter(ctx context.Context, t *testing.T, app *daybook.App, e behindEntry, n, streams int) (token eventstore.Token) {
 	t.Helper()
-	if !e.Slow {
+	if !e.Slow && !e.Poison {
 		return enterAtOnce(ctx, t, app.Store(), e, 0, n, streams)
 	}
-	const size = 4
+	size := 4
+	if e.Poison {
+		size = 1
+	}
 	//lint:ignore SA1019 Describe is deprecated only for applications.
-	livetest.Check(t, pgx.BeginFunc(ctx, app.Describe().Pool, func(tx pgx.Tx) (err error) {
-		for from := 0; from < n && err == nil; from += size {
-			token, err = token.Merge(enterAtOnce(ctx, t, app.WithTx(tx), e, from, min(size, n-from), streams))
-		}
-		return err
-	}))
+	holdsHead, err := app.Describe().Pool.Begin(ctx)
+	livetest.Check(t, err)
+	defer holdsHead.Rollback(ctx)
+	enterAtOnce(ctx, t, app.WithTx(holdsHead), e, streams, 1, streams+1)
+	for from := 0; from < n; from += size {
+		token, err = token.Merge(enterAtOnce(ctx, t, app.Store(), e, from, min(size, n-from), streams))
+		livetest.Check(t, err)
+	}
 	return token
 }
 

@@ -45,15 +45,14 @@ func TestValuesReadBackOrAreRefused(t *testing.T) {
 	for seed := range max(testscale.N(200), 15) {
 		v := commonValues.Example(seed)
 		var refused places
-		if strings.Contains(v.Text, "\x00") {
-			refused |= column | document
-		}
+		inView := v
+		inView.Text = strings.ReplaceAll(strings.ToValidUTF8(v.Text, "\ufffd"), "\x00", "\ufffd")
 		if !utf8.ValidString(v.Text) {
-			refused |= column | inJSON
+			refused |= inJSON &^ document
 		}
 		if math.IsNaN(v.Float) || math.IsInf(v.Float, 0) {
 			refused |= inJSON
 		}
-		Check(f, fmt.Sprint("seed ", seed), v, refused, nil)
+		Check(f, fmt.Sprint("seed ", seed), v, refused, map[places]common{column | document: inView})
 	}
 }

@@ -89,6 +89,7 @@ type Consumer struct {
 	failing     string                             // the cause for which its workers fail, or ""
 	failure     struct{ messageType, text string } // of the first blocked key
 	mostFailed  failingTenant
+	held        []heldCommit
 	retryingFor time.Duration // the age of the oldest blocked key
 	stalledFor  time.Duration // the longest time that a segment with lag has not advanced
 }

@@ -171,6 +171,10 @@ func (r *reader) combineSegments(ctx context.Context, p progress.Consumer) (Cons
 		if err := r.row(ctx, failureSQL, []any{p.Name, p.Version, c.DeadLetters.Count > 0}, &c.failure.messageType, &c.failure.text); err != nil {
 			return c, err
 		}
+		var err error
+		if c.held, err = r.readHeldCommits(ctx, p.Name, p.Version); err != nil {
+			return c, err
+		}
 		most := &c.mostFailed
 		if err := r.row(ctx, failingTenantSQL, []any{p.Name, p.Version}, &most.name, &most.letters, &most.alone); err != nil {
 			return c, err

@@ -108,6 +108,7 @@ func (r *Reading) checkConsumer(c Consumer) {
 		r.report(about, Critical, CheckpointAhead, title+" has processed events that are no longer in the log.",
 			"Commits were lost, usually in a restore. Stop all processes, run `daybook epoch new`, and rebuild the consumer.")
 	}
+	r.checkHeldCommits(c)
 	r.checkDeadLetters(c)
 	r.checkTenantBacklogs(c)
 	switch c.State {
@@ -272,6 +273,8 @@ func (c Consumer) lagRemedy() string {
 	switch {
 	case c.failing != "":
 		return "It catches up once this cause is fixed: " + c.failing + "."
+	case len(c.held) > 0 && c.held[0].Tenant == "":
+		return "It catches up once its dead letter is redriven or discarded."
 	case c.needsNewerCode():
 		return deployNewer
 	case c.otherOutdated && c.State == NoWorker:

@@ -19,6 +19,10 @@ const (
 	// PassGateSQL is an expression that precedes an append in a transaction that may have several. It must also precede
 	// the locks on streams, for which an open transaction may be waiting.
 	PassGateSQL = `{schema}.pass_gate(` + gateKey + `)`
+	// AdmitSQL is another such expression. It counts $1 events with $2 bytes, and fails with CodeTooLarge if a view could
+	// not apply the transaction whole.
+	AdmitSQL     = `{schema}.admit_events($1::bigint, $2::bigint)`
+	CodeTooLarge = "DB014"
 	// NoteAppendSQL is an expression that follows such an append.
 	NoteAppendSQL = `{schema}.note_append()`
 

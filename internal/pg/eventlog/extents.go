@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sort"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
@@ -14,7 +15,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// One transaction of a projection covers an [Extent] of up to MaxExtent positions and MaxExtentBytes.
+// A reader looks MaxExtent positions ahead for the rest of an append. An inline view folds a queued [Extent] of up to
+// MaxExtent positions and MaxExtentBytes at once.
 const (
 	MaxExtent      = 20_000
 	MaxExtentBytes = 8 * pagesize.Bytes
@@ -22,14 +24,10 @@ const (
 
 // Extent is the range of positions of one append, or of several that interleave or share a commit. A reader that stops
 // at or after First, but before Last, has seen a part of an append.
-type Extent struct {
-	First, Last int64
-	// Bytes is the size of the selected events.
-	Bytes int64
-}
+type Extent struct{ First, Last int64 }
 
-// TooLarge reports whether e exceeds a limit.
-func (e Extent) TooLarge() bool { return e.Last-e.First >= MaxExtent || e.Bytes > MaxExtentBytes }
+// TooLarge reports whether e exceeds [MaxExtent].
+func (e Extent) TooLarge() bool { return e.Last-e.First >= MaxExtent }
 
 // Extents are disjoint and in log order.
 type Extents []Extent
@@ -43,18 +41,25 @@ func (s Extents) SplitAt(position int64) (Extent, bool) {
 	return s[i], true
 }
 
+// Around returns the extent that has a position.
+func (s Extents) Around(position int64) (Extent, bool) {
+	if e, found := s.SplitAt(position); found {
+		return e, true
+	}
+	return s.SplitAt(position - 1)
+}
+
 // Add adds an extent that begins at or after all others. That of a commit can begin at the last position of another.
 func (s *Extents) Add(e Extent) {
 	if n := len(*s); n > 0 && (*s)[n-1].Last >= e.First {
 		open := &(*s)[n-1]
 		open.Last = max(open.Last, e.Last)
-		open.Bytes += e.Bytes
 	} else if e.Last > e.First {
 		*s = append(*s, e)
 	}
 }
 
-// Outline describes a part of the log at two levels. A reader keeps to Commits where it can, and otherwise to Appends.
+// Outline describes a part of the log at two levels.
 type Outline struct {
 	// Commits has the extents that grow because a caller's transaction has several appends. They contain those appends.
 	Commits Extents
@@ -82,45 +87,73 @@ func NewOutline(appends, commits []Extent) (o Outline) {
 	return o
 }
 
-// SplitAt returns the largest extent that a reader splits if it stops after a position. It leaves out a commit that is
-// too large.
+// SplitAt returns the largest extent that a reader splits if it stops after a position.
 func (o Outline) SplitAt(position int64) (Extent, bool) {
-	if e, splits := o.Commits.SplitAt(position); splits && !e.TooLarge() {
+	if e, splits := o.Commits.SplitAt(position); splits {
 		return e, true
 	}
 	return o.Appends.SplitAt(position)
+}
+
+// Around returns the largest extent that has a position. That may be only the position itself.
+func (o Outline) Around(position int64) Extent {
+	for _, level := range []Extents{o.Commits, o.Appends} {
+		if e, found := level.Around(position); found {
+			return e
+		}
+	}
+	return Extent{position, position}
 }
 
 // The events of an append have the same transaction ID and time. Neither is enough to tell appends apart: a restore
 // gives all rows one transaction, and a test's clock gives them one time. The limit keeps the plan on the index.
 //
 // The outer query pairs an append with its row in joined_appends, because the plan of a join would depend on statistics. A row
-// has no partner if its append ends with a mapped message.
+// has no partner if its append ends with a mapped message, or lies beyond the range. The last condition is that of the
+// index joined_appends_wide.
 var outlineSQL = `
-SELECT min(u.first), u.last, coalesce(sum(u.bytes), 0), min(u.began)
-  FROM (SELECT min(e.position), max(e.position), sum(e.bytes), NULL::bigint
-          FROM (SELECT e.position, e.xmin, e.recorded_at, CASE WHEN ` + upcast.SelectsSQL("$3::text[]") + ` THEN ` + pagesize.EventSize + ` END AS bytes
+SELECT min(u.first), u.last, min(u.began)
+  FROM (SELECT min(e.position), max(e.position), bool_or(e.selected), NULL::bigint
+          FROM (SELECT e.position, e.xmin, e.recorded_at, ` + upcast.SelectsSQL("$3::text[]") + ` AS selected
                   FROM {schema}.events e WHERE e.position > $1::bigint AND e.position <= $2::bigint ORDER BY e.position LIMIT $2::bigint - $1::bigint) e
          GROUP BY e.xmin, e.recorded_at
          UNION ALL
         SELECT NULL, c.last_position, NULL, greatest(c.first_position, $1::bigint + 1)
-          FROM (` + LaterAppendsSQL("$1::bigint", "$2::bigint") + `) c) u(first, last, bytes, began)
+          FROM (` + LaterAppendsSQL("$1::bigint", "$2::bigint") + ` UNION ALL ` + LaterAppendsSQL("$2::bigint", strconv.FormatInt(Unbounded, 10)) + `
+                AND first_position <= $2::bigint AND last_position - first_position >= 20000) c) u(first, last, selected, began)
  GROUP BY u.last
-HAVING min(u.first) IS NULL OR sum(u.bytes) IS NOT NULL AND (min(u.first) < u.last OR sum(u.bytes) > 1024 OR min(u.began) IS NOT NULL)
+HAVING min(u.first) IS NULL OR bool_or(u.selected) AND (min(u.first) < u.last OR min(u.began) IS NOT NULL)
  ORDER BY 1`
 
-// Outline returns the extents of the appends with one of types, or of all if there are no types. It looks only at the
-// positions in (after, through]. Bytes leaves out small events that were appended alone.
+// Outline returns the extents of the appends with one of types, or of all if there are no types. It looks at the events in
+// (after, through].
 func (r Reader) Outline(ctx context.Context, after, through int64, types []string) (Outline, error) {
+	return collectOutline(r.query(ctx, outlineSQL, after, through, pgsql.NotNull(types)))
+}
+
+// Only the rows of concurrent appends can lie between an event and the row of its own append.
+var outlineOfSQL = `
+SELECT min(e.position), max(e.position), min(c.first_position)
+  FROM (` + AtEachSQL("e.position, e.xmin, e.recorded_at", "$1::bigint[]") + `) e LEFT JOIN LATERAL (
+       SELECT c.first_position FROM (` + LaterAppendsSQL("e.position - 1", "e.position + "+strconv.Itoa(MaxExtent)) + ` ORDER BY last_position LIMIT 1000) c
+        WHERE c.xmin = e.xmin AND c.first_position <= e.position LIMIT 1) c ON true
+ GROUP BY e.xmin, e.recorded_at ORDER BY 1`
+
+// OutlineOf returns the extents that the events at positions form among themselves. Its cost does not depend on the events
+// between them.
+func (r Reader) OutlineOf(ctx context.Context, positions []int64) (Outline, error) {
+	return collectOutline(r.query(ctx, outlineOfSQL, positions))
+}
+
+func collectOutline(rows pgx.Rows) (Outline, error) {
 	var (
 		appends, commits []Extent
 		first, began     pgtype.Int8
-		last, bytes      int64
+		last             int64
 	)
-	rows := r.query(ctx, outlineSQL, after, through, pgsql.NotNull(types))
-	_, err := pgx.ForEachRow(rows, []any{&first, &last, &bytes, &began}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&first, &last, &began}, func() error {
 		if first.Valid {
-			appends = append(appends, Extent{First: first.Int64, Last: last, Bytes: bytes})
+			appends = append(appends, Extent{First: first.Int64, Last: last})
 		}
 		if began.Valid {
 			commits = append(commits, Extent{First: began.Int64, Last: last})

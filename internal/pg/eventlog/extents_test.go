@@ -31,13 +31,9 @@ func TestOutline(t *testing.T) {
 	}
 }
 
-func TestOutlineKeepsTheAppendsOfACommitThatIsTooLarge(t *testing.T) {
-	inner := Extent{First: 5, Last: 9}
-	o := NewOutline([]Extent{inner}, []Extent{{First: 1, Last: 1 + MaxExtent}})
-	if e, splits := o.SplitAt(5); !splits || e != inner {
-		t.Errorf("at 5: %+v, %t, want %+v", e, splits, inner)
-	}
-	if e, splits := o.SplitAt(9); splits {
-		t.Errorf("at 9: %+v, want none", e)
+func TestOutlineKeepsAWideCommitWhole(t *testing.T) {
+	commit := Extent{First: 1, Last: 1 + MaxExtent}
+	if e, splits := NewOutline([]Extent{{First: 5, Last: 9}}, []Extent{commit}).SplitAt(9); !splits || e != commit {
+		t.Errorf("got %+v, %t, want %+v", e, splits, commit)
 	}
 }

@@ -53,6 +53,7 @@ var closedFunctions = []string{
 
 // openFunctions are the functions that the migrations grant to PUBLIC. They run with their caller's rights.
 var openFunctions = []string{
+	"admit_events(bigint, bigint)",
 	"admits_message(text, bool)",
 	"analyze_empty(regclass, text)",
 	"attachments(regclass, text, regclass, text)",

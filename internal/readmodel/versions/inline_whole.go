@@ -46,8 +46,7 @@ func (c *InlineClaim) Complete(ctx context.Context, tx pgx.Tx, ref registry.Ref)
 		outline := eventlog.NewOutline(appends, commits)
 		open, splits := outline.SplitAt(last)
 		if err != nil || !splits || open.TooLarge() {
-			_, inCommit := outline.Commits.SplitAt(last)
-			return !splits && !inCommit, err
+			return !splits, err
 		}
 		err = tx.QueryRow(ctx, pgsql.Expand(claimRestSQL, ref.Store), ref.Name, ref.Version, open.Last).Scan(&c.Positions)
 		if err != nil {

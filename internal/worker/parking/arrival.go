@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -67,9 +68,11 @@ const isSettled = `NOT EXISTS (SELECT FROM {schema}.carried_events c
   WHERE c.stream_id = l.stream_id AND c.stream_version = l.stream_version AND c.consumer = l.consumer)`
 
 // LetterOfSQL selects the open dead letter of the row p of the table parked. Its columns are id, carried, which is true
-// if it has failed with [ErrCarried], and settled, which is true if [Tenant.Release] would remove it.
+// if it has failed with [ErrCarried], and settled, which is true if [Tenant.Release] would remove it. id is that of the
+// key's first waiting event, at which a move blocks the key.
 func LetterOfSQL(p string) string {
-	return `SELECT l.id, ` + isCarried + ` AS carried, ` + isSettled + ` AS settled FROM {schema}.letters l
+	id := `coalesce(CASE WHEN l.position > ` + p + `.first_position THEN ` + eventlog.AtSQL("e.id", p+".first_position") + ` END, l.id) AS id`
+	return `SELECT ` + id + `, ` + isCarried + ` AS carried, ` + isSettled + ` AS settled FROM {schema}.letters l
  WHERE l.consumer = ` + p + `.consumer AND l.version = ` + p + `.version AND l.topic = ` + p + `.topic AND l.sequence = ` + p + `.sequence
    AND l.state IN ('retrying', 'parked') LIMIT 1`
 }

@@ -17,6 +17,11 @@ func (k BlockedKey) covers(partition int) bool {
 	return k.Partition <= partition && partition <= k.LastPartition
 }
 
+// Holds reports whether e has the tenant and one of the partitions of the backlog k.
+func (k BlockedKey) Holds(e *eventstore.RecordedEvent) bool {
+	return tenancy.Of(&e.EventData) == k.Tenant && k.covers(e.Partition)
+}
+
 func lastPartitionOf(k BlockedKey) *int {
 	if k.Tenant == "" {
 		return nil
@@ -113,6 +118,7 @@ func (c *Changes) SetAside(tenant string, e *eventstore.RecordedEvent, first, la
 	ch.key.LastPartition = last
 	c.newBacklogs = append(c.newBacklogs, k)
 	c.Skip(k, e.Position)
+	ch.counted = e.Position
 }
 
 // Keys returns the number of stored and new blocked keys of a tenant, and that of all tenants. Backlogs do not count.

@@ -1,6 +1,7 @@
 package parking
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,8 +20,10 @@ type Failure struct {
 	Message eventstore.RecordedEvent
 	// Previous is the position of the preceding message in the same topic and partition. Only the relay sets it.
 	Previous eventstore.Position
-	Kind     eventstore.FailureKind
-	Err      error
+	// From, unless it is zero, is an earlier message of the key that has not been delivered either.
+	From eventstore.Position
+	Kind eventstore.FailureKind
+	Err  error
 	// Handler names the code that failed. It is shown to operators and is part of the fingerprint.
 	Handler string
 	At      time.Time
@@ -52,7 +55,8 @@ type change struct {
 	removed  bool
 	wake     bool // a held message may let the key drain further
 	dropTo   eventstore.Position
-	item     *RedriveItem // the key's running redrive item, if setsItem is true
+	counted  eventstore.Position // of a message that Skip must not count
+	item     *RedriveItem        // the key's running redrive item, if setsItem is true
 	setsItem bool
 }
 
@@ -120,7 +124,8 @@ func (c *Changes) block(k Key, partition int, at eventstore.Position, now time.T
 // necessary. An earlier dead letter of the same message is reopened.
 func (c *Changes) Park(f Failure) {
 	ch := c.block(Key{f.Topic, f.Message.PartitionKey}, f.Message.Partition, f.Message.Position, f.At)
-	ch.key.First, ch.key.Previous = f.Message.Position, f.Previous
+	ch.key.First, ch.key.Previous = cmp.Or(f.From, f.Message.Position), f.Previous
+	ch.counted = f.Message.Position
 	ch.key.Last = later(ch.key.Last, f.Message.Position)
 	ch.fail(f)
 	round := 1
@@ -169,15 +174,30 @@ func (c *Changes) writeDeadLetter(sql string, f Failure, round, attempts int) {
 // Skip counts a message that is skipped because its key is blocked.
 func (c *Changes) Skip(k Key, at eventstore.Position) {
 	ch := c.changeFor(k)
-	ch.key.Queued++
+	if at != ch.counted {
+		ch.key.Queued++
+	}
 	ch.key.Last = later(ch.key.Last, at)
+	if !ch.key.HoldsFrom.IsZero() { // the consumer no longer waits
+		c.HoldUp(k, eventstore.Position{})
+	}
+}
+
+// HoldUp sets [BlockedKey.HoldsFrom].
+func (c *Changes) HoldUp(k Key, from eventstore.Position) {
+	ch := c.changeFor(k)
+	ch.altered, ch.key.HoldsFrom = true, from
 }
 
 // CloseDeadLetter closes a dead letter whose message has been delivered. Its key starts to drain.
 func (c *Changes) CloseDeadLetter(l DeadLetter, at time.Time) {
-	c.deadLetterWrites = append(c.deadLetterWrites, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
+	c.closeAs("applied", l, at)
 	c.startDraining(l.Key)
 	c.changeFor(l.Key).key.First = eventstore.PositionAt(l.Message.Position.Ordinal() + 1)
+}
+
+func (c *Changes) closeAs(state string, l DeadLetter, at time.Time) {
+	c.deadLetterWrites = append(c.deadLetterWrites, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at, state) })
 }
 
 // Advance records that n queued messages have been delivered, and that none is left at or below through.
@@ -271,10 +291,10 @@ func (c *Changes) Queue(b *pgx.Batch) {
 		case ch.removed:
 		case !ch.existed && ch.altered:
 			o.queue(b, insertKeySQL, k.Topic, k.PartitionKey, s.Partition, string(s.State), dueOf(s), s.First.Ordinal(),
-				s.Last.Ordinal(), s.Previous.Ordinal(), s.Queued, s.Since, keyHash(k.PartitionKey), lastPartitionOf(s))
+				s.Last.Ordinal(), s.Previous.Ordinal(), s.Queued, s.Since, keyHash(k.PartitionKey), lastPartitionOf(s), s.HoldsFrom.Ordinal())
 		case ch.altered:
 			o.queue(b, updateKeySQL, k.Topic, k.PartitionKey, string(s.State), dueOf(s), s.First.Ordinal(), s.Last.Ordinal(), s.Previous.Ordinal(),
-				s.Queued)
+				s.Queued, s.HoldsFrom.Ordinal())
 		case ch.existed:
 			counted.add(s)
 		}

@@ -18,6 +18,11 @@
 // in a range of partitions from BlockedKey.First on. It never has a dead letter, and the consumer drains it instead of
 // the Retrier. The tenant's blocked keys have no events in their queues that are in the backlog.
 //
+// # Whole commits
+//
+// A projection can block a key from the start of the failed event's commit, so BlockedKey.First may precede the dead letter.
+// If the commit has other keys too, the key holds up its consumer or tenant; see BlockedKey.HoldsFrom.
+//
 // # Invariants
 //
 //   - A key is blocked, retried and released in the transaction of the checkpoint.

@@ -105,12 +105,13 @@ UPDATE {schema}.letters SET state = 'discarded', closed_at = clock_timestamp(), 
  WHERE letter = $1 AND state = $2 AND attempts = $3`
 
 // unblockSQL releases a key whose queue is empty, and otherwise moves it to Draining. A key of the relay always drains,
-// because the relay must first announce that the message was discarded.
+// because the relay must first announce that the message was discarded. A queue that begins before the message keeps
+// its start, and the table discards leaves the message out.
 const unblockSQL = `
 WITH gone AS (
   DELETE FROM {schema}.parked p WHERE p.consumer = $1 AND p.version = $2 AND p.topic = $3 AND p.sequence = $4 AND p.queued = 0
      AND p.consumer <> 'outbox-relay' AND NOT EXISTS (SELECT FROM {schema}.held h WHERE h.consumer = $1 AND h.version = $2 AND h.topic = $3 AND h.sequence = $4))
-UPDATE {schema}.parked p SET state = 'draining', due_at = NULL, first_position = $5
+UPDATE {schema}.parked p SET state = 'draining', due_at = NULL, first_position = CASE WHEN p.first_position < $5::bigint - 1 THEN p.first_position ELSE $5 END
  WHERE p.consumer = $1 AND p.version = $2 AND p.topic = $3 AND p.sequence = $4
    AND (p.queued > 0 OR p.consumer = 'outbox-relay' OR EXISTS (SELECT FROM {schema}.held h WHERE h.consumer = $1 AND h.version = $2 AND h.topic = $3 AND h.sequence = $4))`
 

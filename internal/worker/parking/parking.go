@@ -57,6 +57,9 @@ type BlockedKey struct {
 	// Queued is the number of known messages behind the failed one.
 	Queued int64
 	Since  time.Time
+	// HoldsFrom, unless it is zero, is the start of a commit that has events of this key and of others. The consumer, or the
+	// backlog of the key's tenant, waits before that commit until the key is released.
+	HoldsFrom eventstore.Position
 
 	// Tenant is set if the row is a backlog of that tenant, in the partitions from Partition to LastPartition.
 	Tenant        string

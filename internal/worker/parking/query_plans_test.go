@@ -40,11 +40,11 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			index []string
 			args  []any
 		}{
-			"update key":    {parking.UpdateKeySQL, []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
+			"update key":    {parking.UpdateKeySQL, []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0), int64(0)}},
 			"delete key":    {parking.DeleteKeySQL, []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
 			"count skipped": {parking.CountSkippedSQL, []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
 			"open":          {parking.OpenDeadLetterSQL, []string{"letters_open"}, []any{"c", 1, "", "s"}},
-			"closed":        {parking.CloseSQL, []string{"letters_pkey"}, []any{uuid.New(), now}},
+			"closed":        {parking.CloseSQL, []string{"letters_pkey"}, []any{uuid.New(), now, "applied"}},
 			"failed":        {parking.FailedSQL, []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
 			"held":          {parking.HeldSQL, []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
 			"drop":          {parking.DropHeldSQL, []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},

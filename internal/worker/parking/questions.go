@@ -41,6 +41,13 @@ func HasBlockedSQL(consumer, version string) string {
 	return "EXISTS (SELECT" + keysOf(consumer, version) + ")"
 }
 
+// HoldersSQL selects the keys for which a consumer waits before a commit. tenant is NULL unless only that tenant waits.
+func HoldersSQL(consumer, version string) string {
+	return "SELECT own.sequence, own.state, own.holds_from, own.since, own.due_at, (SELECT {schema}.tenant_of(b.sequence) FROM {schema}.parked b" +
+		" WHERE {schema}.tenant_of(b.sequence) = {schema}.tenant_of(own.sequence) AND b.consumer = own.consumer AND b.version = own.version AND " +
+		IsBacklogSQL("b") + " LIMIT 1) AS tenant" + keysOf(consumer, version) + " AND own.holds_from IS NOT NULL"
+}
+
 // FirstBlockedSQL is the lowest position that waits at a blocked key or in a backlog of a consumer, or NULL.
 func FirstBlockedSQL(consumer, version string) string {
 	return "(SELECT min(own.first_position)" + keysOf(consumer, version) + ")"
@@ -112,7 +119,7 @@ var DeferredSQL = "SELECT own.consumer, own.version, own.topic, own.position FRO
 // BlockerSQL selects the message at which the row p of the table parked is blocked.
 func BlockerSQL(p string) string {
 	return "SELECT own.type, own.errors[1] AS error, " + isDeferred + " AS deferred" + lettersOf(p+".consumer", p+".version") +
-		" AND own.topic = " + p + ".topic AND own.position = " + p + ".first_position"
+		" AND own.topic = " + p + ".topic AND own.sequence = " + p + ".sequence AND own.state IN ('retrying', 'parked') LIMIT 1"
 }
 
 // PlannedSQL selects the keys that a running redrive has yet to finish, with the ID of that redrive.

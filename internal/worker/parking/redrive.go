@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -19,6 +20,8 @@ type RedriveItem struct {
 	DeadLetter uuid.UUID
 	Key
 	Partition int
+	// Position is that of the dead letter, or zero if that is closed.
+	Position eventstore.Position
 	// Begun reports that the item is running. A previous owner may have started it.
 	Begun bool
 	// Due is the earliest start that the redrive's rate allows.
@@ -59,13 +62,15 @@ func PollRedrives(ctx context.Context, q pgsql.DB, o Owner, segment, first, last
 	var topic, key, state *string
 	var rate *float64
 	var from *time.Time
+	var position int64
 	n := map[uuid.UUID]int{}
-	_, err := pgx.ForEachRow(rows, []any{&poll.ParkedRev, &redrive, &rate, &from, &item, &deadLetter, &topic, &key, &partition, &state}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&poll.ParkedRev, &redrive, &rate, &from, &item, &deadLetter, &topic, &key, &partition, &state, &position}, func() error {
 		poll.Running = poll.Running || redrive != nil
 		if item == nil {
 			return nil
 		}
 		i := RedriveItem{Redrive: *redrive, Number: *item, DeadLetter: *deadLetter, Key: Key{*topic, *key}, Partition: *partition, Begun: *state == "running", Due: now}
+		i.Position = eventstore.PositionAt(position)
 		if !i.Begun && *rate > 0 {
 			i.Due = latest(now, *from).Add(time.Duration(float64(n[*redrive]) / max(*rate, minRate) * float64(time.Second)))
 			n[*redrive]++
@@ -150,7 +155,8 @@ func latest(a, b time.Time) time.Time {
 
 // pollRedrivesSQL always returns a row, with the segment's revision.
 const pollRedrivesSQL = `
-SELECT s.parked_rev, p.redrive, p.rate, p.next_at, i.item, i.letter, i.topic, i.sequence, i.partition, i.state
+SELECT s.parked_rev, p.redrive, p.rate, p.next_at, i.item, i.letter, i.topic, i.sequence, i.partition, i.state,
+       coalesce((SELECT CASE WHEN l.closed_at IS NULL THEN l.position END FROM {schema}.letters l WHERE l.letter = i.letter), 0)
   FROM {schema}.segments s
   LEFT JOIN LATERAL (
     SELECT r.redrive, r.rate, r.next_at, r.created_at, r.canary,

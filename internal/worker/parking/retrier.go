@@ -55,6 +55,36 @@ type Attempt struct {
 	// Success closes the dead letter and its redrive item. Releases reports that it also releases the key.
 	Success  *Changes
 	Releases bool
+
+	item *RedriveItem // nil without a redrive
+}
+
+// Requeue is for a Deliverer that delivers the message together with others, and so cannot use Success. It returns changes
+// in which the message is back in its key's queue. [Attempt.Close] completes them.
+func (a *Attempt) Requeue() *Changes {
+	c := a.Success.set.Change()
+	c.startDraining(a.Key.Key)
+	c.changeFor(a.Key.Key).key.Queued++
+	return c
+}
+
+// Close closes the dead letter and its redrive item in c. Unless the message is delivered, it waits behind another one.
+func (a *Attempt) Close(c *Changes, delivered bool) {
+	state, outcome := "applied", ItemSucceeded
+	if !delivered {
+		state, outcome = "behind", ItemFailed
+	}
+	c.closeAs(state, a.DeadLetter, a.At)
+	a.endItem(c, outcome)
+}
+
+func (a *Attempt) endItem(c *Changes, outcome string) {
+	if a.Redriven {
+		c.Begin(*a.item, a.At)
+	}
+	if a.item != nil {
+		c.End(*a.item, outcome, a.At)
+	}
 }
 
 // Task is one step for a blocked key: a redrive item if Item is set, and otherwise a retry or a drain of Key.
@@ -167,7 +197,7 @@ func (r *Retrier) nextItem(ctx context.Context) (Task, error) {
 		item := r.items[0]
 		r.items = r.items[1:]
 		key, blocked := r.Set.Get(item.Key)
-		open := blocked && key.State != Draining && DeadLetterID(r.Set.owner, item.Topic, key.First) == item.DeadLetter
+		open := blocked && key.State != Draining && !item.Position.IsZero() && !item.Position.Before(key.First)
 		switch {
 		case !open, item.Begun && key.State == Parked: // an operator has changed the dead letter
 			return Task{Item: &item, skip: true}, nil
@@ -274,7 +304,6 @@ func (r *Retrier) retry(ctx context.Context, key BlockedKey, item *RedriveItem, 
 	}
 	if a.Redriven {
 		a.Round = 1
-		a.Success.Begin(*item, a.At)
 	} else {
 		item = r.Set.byKey[key.Key].item
 	}
@@ -282,9 +311,8 @@ func (r *Retrier) retry(ctx context.Context, key BlockedKey, item *RedriveItem, 
 	if a.Releases {
 		a.Success.Release(key.Key)
 	}
-	if item != nil {
-		a.Success.End(*item, ItemSucceeded, a.At)
-	}
+	a.item = item
+	a.endItem(a.Success, ItemSucceeded)
 
 	f, err := d.Deliver(a)
 	switch {

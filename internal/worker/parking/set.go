@@ -28,6 +28,7 @@ type Set struct {
 	byTenant map[string]int      // number of keys per tenant
 	backlogs map[string][]*entry // by tenant; they are in byKey too, but are neither counted nor scheduled
 	behind   map[string]struct{} // cached result of Behind
+	holders  map[string]*entry   // the keys with HoldsFrom, by tenant
 }
 
 // entry is a blocked key with the state that is not stored.
@@ -43,15 +44,18 @@ type entry struct {
 // Load reads the blocked keys of the partitions from first to last, inclusive. Call it after the lease is acquired.
 func Load(ctx context.Context, q pgsql.DB, o Owner, first, last int) (*Set, error) {
 	s := &Set{owner: o, byKey: map[Key]*entry{}, byPartition: map[int]int{}, byTenant: map[string]int{}, backlogs: map[string][]*entry{}}
+	s.holders = map[string]*entry{}
 	rows, _ := q.Query(ctx, o.sql(loadSQL), o.Consumer, o.Version, first, last)
 	var key BlockedKey
 	var due *time.Time
-	var from, to, previous int64
+	var from, to, previous, holdsFrom int64
 	targets := []any{
 		&key.Topic, &key.PartitionKey, &key.Partition, &key.State, &due, &from, &to, &previous, &key.Queued, &key.Since, &key.Tenant, &key.LastPartition,
+		&holdsFrom,
 	}
 	_, err := pgx.ForEachRow(rows, targets, func() error {
 		key.First, key.Last, key.Previous = eventstore.PositionAt(from), eventstore.PositionAt(to), eventstore.PositionAt(previous)
+		key.HoldsFrom = eventstore.PositionAt(holdsFrom)
 		key.DueAt = time.Time{}
 		if due != nil {
 			key.DueAt = *due
@@ -161,7 +165,11 @@ func (s *Set) put(key BlockedKey, now time.Time) *entry {
 			s.counts.Oldest = backoff.Earliest(s.counts.Oldest, key.Since)
 		}
 	}
+	s.dropHolder(e)
 	e.BlockedKey = key
+	if !key.HoldsFrom.IsZero() {
+		s.holders[tenancy.OfKey(key.PartitionKey)] = e
+	}
 	e.wasParked = e.wasParked || key.State == Parked
 	s.count(key.State, 1)
 	switch key.State {
@@ -189,6 +197,7 @@ func (s *Set) remove(k Key) {
 		heap.Remove(&s.due, e.heapIndex)
 	}
 	s.count(e.State, -1)
+	s.dropHolder(e)
 	tenant := tenancy.OfKey(k.PartitionKey)
 	if s.byTenant[tenant]--; s.byTenant[tenant] == 0 {
 		delete(s.byTenant, tenant)
@@ -198,6 +207,25 @@ func (s *Set) remove(k Key) {
 		s.partitions = nil
 	}
 	s.oldestStale = s.oldestStale || !e.Since.After(s.counts.Oldest)
+}
+
+func (s *Set) dropHolder(e *entry) {
+	if !e.HoldsFrom.IsZero() {
+		delete(s.holders, tenancy.OfKey(e.PartitionKey))
+	}
+}
+
+// WaitsFor reports whether a key of a tenant holds up a commit.
+func (s *Set) WaitsFor(tenant string) bool { return s.holders[tenant] != nil }
+
+// WaitsAfter reports whether a key holds up a commit that the checkpoint has not passed.
+func (s *Set) WaitsAfter(checkpoint eventstore.Position) bool {
+	for _, e := range s.holders {
+		if e.HoldsFrom.After(checkpoint) {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *Set) count(state State, n int) {
@@ -245,7 +273,7 @@ func (h *dueHeap) Pop() any {
 
 const loadSQL = `
 SELECT topic, sequence, partition, state, due_at, first_position, last_position, previous, queued, since,
-       CASE WHEN last_partition IS NULL THEN '' ELSE {schema}.tenant_of(sequence) END, coalesce(last_partition, 0)
+       CASE WHEN last_partition IS NULL THEN '' ELSE {schema}.tenant_of(sequence) END, coalesce(last_partition, 0), coalesce(holds_from, 0)
   FROM {schema}.parked WHERE consumer = $1 AND version = $2 AND partition BETWEEN $3 AND $4`
 
 // Degraded is the health state of a worker that has blocked keys. The worker stays ready, because it still processes

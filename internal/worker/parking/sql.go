@@ -2,8 +2,8 @@ package parking
 
 const insertKeySQL = `
 INSERT INTO {schema}.parked (consumer, version, topic, sequence, partition, state, due_at, first_position, last_position, previous, queued, since, hash,
-       last_partition)
-VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`
+       last_partition, holds_from)
+VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, nullif($15::bigint, 0))`
 
 // keyRowSQL finds a row with a range and an ORDER BY that only the primary key satisfies. Two indexes begin with the
 // same columns, and with an equality the planner picks either if it believes that the table is empty. The lock on the
@@ -14,7 +14,8 @@ const keyRowSQL = `(SELECT k.at FROM (
      ORDER BY x.sequence LIMIT 1) k WHERE k.sequence = $4)`
 
 const updateKeySQL = `
-UPDATE {schema}.parked SET state = $5, due_at = $6, first_position = $7, last_position = $8, previous = $9, queued = $10
+UPDATE {schema}.parked SET state = $5, due_at = $6, first_position = $7, last_position = $8, previous = $9, queued = $10,
+       holds_from = nullif($11::bigint, 0)
  WHERE ctid = ` + keyRowSQL
 
 const deleteKeySQL = `DELETE FROM {schema}.parked WHERE ctid = ` + keyRowSQL
@@ -55,4 +56,4 @@ UPDATE {schema}.letters
  WHERE letter = $1 AND closed_at IS NULL`
 
 const closeSQL = `
-UPDATE {schema}.letters SET state = 'applied', closed_at = $2 WHERE letter = $1 AND closed_at IS NULL`
+UPDATE {schema}.letters SET state = $3, closed_at = $2 WHERE letter = $1 AND closed_at IS NULL`

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
 	"math/big"
@@ -53,7 +52,7 @@ func encodeJSON(v reflect.Value, byAddress, keepsEmpty bool) ([]byte, error) {
 		return nil, &unstorable{err, "replace the value in the fold, or give it a column of its own"}
 	}
 	if hasZeroEscape(data) {
-		return nil, &unstorable{errors.New("a text in it contains a zero byte, which jsonb cannot store"), "remove it in the fold"}
+		return data, errZeroByte
 	}
 	return data, CheckText(string(data))
 }
@@ -129,6 +128,15 @@ func (w docWalk) roundTripJSON(p *docPlan, v reflect.Value) error {
 	box := reflect.New(p.box).Elem()
 	box.Field(0).Set(v)
 	data, err := encodeJSON(box, p.addressable, p.keepsEmpty)
+	if isBadText(err) || roundtrip.HasReplacement(data) {
+		if repaired, err := repairStrings(v); err != nil {
+			return err
+		} else if repaired {
+			w.pass.Late = w.pass.Late || w.late
+			return w.roundTripJSON(p, v)
+		}
+		data, err = repairJSON(data), nil
+	}
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,9 @@ func convertedCodec[T any](
 	w := newCodec(name, sqlType, encode, func(stored T, v reflect.Value) error { v.SetZero(); return decode(stored, v) })
 	w.Normalize = func(v reflect.Value) error {
 		stored, err := encode(v)
-		if err != nil {
+		if text, ok := any(&stored).(*string); ok && isBadText(err) {
+			*text = repairText(*text)
+		} else if err != nil {
 			return err
 		}
 		back := reflect.New(v.Type()).Elem()

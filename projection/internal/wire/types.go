@@ -114,6 +114,13 @@ func ForKey(t reflect.Type, option, path string) (Codec, error) {
 	}
 	if t.Kind() == reflect.String && w.Text && !hasText(t) {
 		w.Normalize = normalizeStringKey
+	} else if value := w; w.Text {
+		w.Normalize = func(v reflect.Value) error {
+			if err := value.NewColumn(1).Add(v); err != nil { // the value's Normalize would repair its text
+				return err
+			}
+			return value.Normalize(v)
+		}
 	}
 	w.Nullable = false
 	return w, err
@@ -128,7 +135,12 @@ func normalizeStringKey(v reflect.Value) error {
 func stringCodec() Codec {
 	w := newCodec("text", "text", func(v reflect.Value) (string, error) { return v.String(), CheckText(v.String()) },
 		func(s string, v reflect.Value) error { v.SetString(s); return nil })
-	w.Normalize = func(v reflect.Value) error { return CheckText(v.String()) }
+	w.Normalize = func(v reflect.Value) error {
+		if CheckText(v.String()) != nil {
+			v.SetString(repairText(v.String()))
+		}
+		return nil
+	}
 	w.Key, w.Text = true, true
 	return w
 }

@@ -117,13 +117,18 @@ func (s *scanned[T]) Target() any                 { return &s.value }
 func (s *scanned[T]) IsNull() bool                { return s.value == nil }
 func (s *scanned[T]) Store(v reflect.Value) error { return s.decode(*s.value, v) }
 
+var (
+	errZeroByte = &unstorable{errors.New("the text contains a zero byte, which PostgreSQL cannot store"), "remove it in the fold, or use []byte"}
+	errNotUTF8  = &unstorable{errors.New("the text is not valid UTF-8"), "convert it in the fold, or use []byte"}
+)
+
 // CheckText fails for a string that PostgreSQL's text type cannot hold.
 func CheckText(s string) error {
 	switch {
 	case strings.IndexByte(s, 0) >= 0:
-		return &unstorable{errors.New("the text contains a zero byte, which PostgreSQL cannot store"), "remove it in the fold, or use []byte"}
+		return errZeroByte
 	case !utf8.ValidString(s):
-		return &unstorable{errors.New("the text is not valid UTF-8"), "convert it in the fold, or use []byte"}
+		return errNotUTF8
 	}
 	return nil
 }

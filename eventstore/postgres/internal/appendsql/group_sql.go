@@ -79,14 +79,15 @@ refused AS MATERIALIZED (` + groupFailedSQL + `
 //
 // The CTE b is a single row of arrays, with one element per write. Its column earlier counts the accepted events before
 // each write. Computing b evaluates all of w, so the floor_position of a new stream is read before any event takes a
-// position. Only the last accepted write with events updates the row of its stream.
+// position. Only the last accepted write with events updates the row of its stream. Each append gets a time of its own,
+// by which a view tells it from the others.
 const groupInsertSQL = `
 b AS MATERIALIZED (
   SELECT array_agg(y.ok) AS ok, array_agg(y.unchanged) AS unchanged, array_agg(y.base) AS base, array_agg(y.base + y.n) AS version, array_agg(y.partition) AS partition,
          array_agg(y.partition_key) AS partition_key, array_agg(y.earlier) AS earlier,
-         array_agg(coalesce(($8::timestamptz[])[y.ord], (SELECT clock_timestamp()))) AS at
+         array_agg(coalesce(($8::timestamptz[])[y.ord], (SELECT clock_timestamp()) + (y.member - 1) * interval '1 microsecond')) AS at
     FROM (SELECT x.*, (sum(x.n * x.ok::int) OVER (ORDER BY x.ord ROWS UNBOUNDED PRECEDING) - x.n)::int AS earlier
-            FROM (SELECT w.ord, w.n, w.base, w.partition, w.partition_key, w.ok IS TRUE AS unchanged,
+            FROM (SELECT w.ord, w.member, w.n, w.base, w.partition, w.partition_key, w.ok IS TRUE AS unchanged,
                          NOT EXISTS (SELECT FROM refused r WHERE r.member <= w.member AND ($26::int[])[r.member] = w.chain) AS ok
                     FROM w OFFSET 0) x
            ORDER BY x.ord) y),
