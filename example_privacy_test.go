@@ -96,7 +96,7 @@ func ExampleWithTenant() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Tenants: true, ConfineReads: true})
+	app := daybook.New(pool, daybook.Config{Tenants: true})
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	app.Project(invoices)
 	if err := app.Migrate(ctx); err != nil {

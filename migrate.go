@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -92,7 +91,7 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := tags.CatchUpKeys(ctx); err != nil {
 		return fmt.Errorf("daybook: migrate: %w", err)
 	}
-	if err := projection.Install(versions.WithConfineReads(ctx, a.cfg.ConfineReads), pool, a.wiring.Projections()...); err != nil {
+	if err := projection.Install(ctx, pool, a.wiring.Projections()...); err != nil {
 		return err
 	}
 	for _, m := range a.wiring.Mirrors {

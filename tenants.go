@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/mover"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -19,6 +22,38 @@ import (
 // that tenant's data. It sets the Tenant of the context's [eventstore.Metadata]; an empty name removes it.
 func WithTenant(ctx context.Context, tenant string) context.Context {
 	return tenancy.Replace(ctx, tenant)
+}
+
+// AllTenants returns a context that asks for the data of all tenants, in ReadAll and [App.SQL]. It has no tenant, so
+// commands, loads and the reads of views still fail with it. A later [WithTenant] replaces it, even with an empty name.
+func AllTenants(ctx context.Context) context.Context { return tenancy.All(ctx) }
+
+// DB runs SQL with the methods Exec, Query, QueryRow and SendBatch of pgx. *pgxpool.Pool, *pgx.Conn and pgx.Tx implement it.
+type DB = pgsql.DB
+
+// SQL returns a DB for your own SQL on read models. Each statement runs on db, and sees only the tenant of its context in
+// the SQL views, whatever the role. It fails if that tenant is missing, unknown, suspended or moved, or if it names the table
+// of a version. With [AllTenants], it sees all tenants. Without [Config.Tenants], SQL returns db.
+//
+// It adds no round trip, works behind a pooler, and leaves the settings of a transaction as they were. A statement's text
+// must not hold several commands. The result is safe for concurrent use if db is.
+func (a *App) SQL(db DB) DB {
+	if !a.cfg.Tenants {
+		return db
+	}
+	return pgsql.Batcher(func(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+		if tenancy.IsAll(ctx) {
+			return tenantsql.SendFor(ctx, db, tenantsql.AllTenants, b)
+		}
+		if tenancy.From(ctx) == "" {
+			return pgx.FailedBatchResults(b, tenancy.ErrNotAsked)
+		}
+		tenant, err := lazyStore{a}.Tenant(ctx)
+		if err != nil {
+			return pgx.FailedBatchResults(b, err)
+		}
+		return tenantsql.SendFor(ctx, db, tenant, b)
+	})
 }
 
 // Tenant describes a tenant of a store.

@@ -136,6 +136,8 @@ var groups = []group{
 	{"boundary/hot", boundaryFigures("boundary", boundary.Hot)},
 	{"tenants/behind", tenantFigures(tenants.Behind)},
 	{"tenants/commands", tenantFigures(tenants.Commands)},
+	{"tenants/confined", tenantFigures(tenants.Confined)},
+	{"tenants/pages", tenantFigures(tenants.Pages)},
 	{"tenants/flood", tenantFigures(tenants.Flood)},
 	{"tenants/idle", tenantFigures(tenants.Idle)},
 	{"tenants/shards", tenantFigures(tenants.Shards)},

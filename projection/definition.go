@@ -83,6 +83,9 @@ type definition struct {
 
 // in returns d with the table that it has in a store with or without tenants.
 func (d definition) in(tenants bool) (*definition, error) {
+	if err := d.requireTables(); tenants && err != nil {
+		return nil, fmt.Errorf("projection: define %s: %w", &d, err)
+	}
 	if tenants && d.table != nil {
 		if err := d.table.CheckTenantColumn(); err != nil {
 			return nil, fmt.Errorf("projection: define %s: %w", &d, err)

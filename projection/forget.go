@@ -77,17 +77,18 @@ func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, su
 	if b.Role != versions.Active {
 		ctx = replay.Mark(ctx)
 	}
+	h := d.applier.(*handlers)
 	var schema string
 	if len(d.tables) > 0 {
 		schema = b.Storage()
-		if _, err := handlertx.Enter(ctx, tx, schema); err != nil {
+		if _, err := handlertx.Enter(ctx, tx, h.store, schema, !h.global); err != nil {
 			return false, err
 		}
 	}
 	tap := handlertx.NewTap(tx)
 	err = tap.Distinguish(ctx, subject, func() (err error) {
-		session, ctx, guarded := handlertx.Open(ctx, tap, schema)
-		session.Confine(handlertx.Scope{Tenant: tenancy.Worker(ctx), Tables: handlertx.Qualify(schema, d.tables)})
+		session, ctx, guarded := handlertx.Open(ctx, tap, h.tag(schema))
+		session.Confine(handlertx.Scope{Tenant: tenancy.Worker(ctx), Global: h.global})
 		before := session.Uses()
 		if err = d.onForget(ctx, guarded, subject); err == nil {
 			idle = session.Uses() == before

@@ -58,6 +58,10 @@ type Projection struct {
 	// Setup creates the tables. [Install] runs it in the transaction that registers this version, after creating the
 	// schema readmodels. With Tables it also runs for each rebuild.
 	Setup func(ctx context.Context, tx pgx.Tx) error
+	// Global declares that the projection is about all tenants, in a store with tenants. Its tables then need no column
+	// "tenant", and its handlers read the rows of all tenants, in all read models. Otherwise each table and each unique
+	// key must have that column, and a handler sees only the rows of its event's tenant.
+	Global bool
 	// Inline makes the handlers run in the transaction of each append, through the [Inline] hook, instead of in a
 	// [Runner].
 	Inline bool
@@ -143,7 +147,7 @@ func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
 func (p Projection) define() (*definition, error) {
 	declared, err := p.declare()
 	errs := []error{checkName(p.Name, p.Version), p.checkTables(), err}
-	h := &handlers{name: p.Name, store: p.ConsumerRef().Store, inline: p.Inline, tables: p.Tables, byType: map[reflect.Type][]Handler{}}
+	h := &handlers{name: p.Name, store: p.ConsumerRef().Store, inline: p.Inline, global: p.Global, byType: map[reflect.Type][]Handler{}}
 	h.reads = &handlertx.Reads{Ref: registry.Ref(p.ConsumerRef()), Inline: p.Inline, Tables: len(p.Tables) > 0, Declared: p.Reads}
 	h.declarations, h.epoch = declared, new(atomic.Pointer[uuid.UUID])
 	for i, handler := range p.Handlers {
@@ -175,7 +179,7 @@ type handlers struct {
 	byType    map[reflect.Type][]Handler
 	inline    bool
 	schema    string // empty without Tables
-	tables    []string
+	global    bool
 	replaying bool
 	guard     *handlertx.Guard // nil until bound
 	reads     *handlertx.Reads
@@ -195,6 +199,14 @@ func (h *handlers) bind(b versions.Build, background *pgxpool.Pool) consumer.App
 		bound.schema = b.Storage()
 	}
 	return &bound
+}
+
+// tag returns the tag of a session in schema. A statement that was planned for one tenant cannot serve a global projection.
+func (h *handlers) tag(schema string) string {
+	if h.global {
+		return "global " + schema
+	}
+	return schema
 }
 
 // Relaxed returns false: commits must be durable, because handlers may append events or enqueue messages.
@@ -226,7 +238,7 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 	}
 	if p.h.schema != "" {
 		var restore func() error
-		if restore, err = handlertx.Enter(ctx, tx, p.h.schema); err != nil {
+		if restore, err = handlertx.Enter(ctx, tx, p.h.store, p.h.schema, !p.h.global); err != nil {
 			return err
 		}
 		if p.h.inline { // the caller of the append continues to use tx
@@ -241,15 +253,14 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 
 // runAll calls the handlers for every event, and sends the statements that they queued.
 func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
-	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
+	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.tag(p.h.schema))
 	hooks := service.TelemetryOf(ctx, tx, p.h.store)
-	tables := handlertx.Qualify(p.h.schema, p.h.tables)
 	var attempt *keydetail.Attempt
 	own := callertx.FromPgx(guarded)
 	for i, part := range p.parts {
 		session.Event, session.Moved = part.index, tenancy.Moved(&part.event.EventData)
 		session.Handle(part.event, p.h.inline, p.h.past())
-		session.Confine(handlertx.Scope{Tenant: tenancy.Of(&part.event.EventData), Tables: tables})
+		session.Confine(handlertx.Scope{Tenant: tenancy.Of(&part.event.EventData), Global: p.h.global})
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
 		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); session.Moved {
 			ctx = replay.Mark(ctx)

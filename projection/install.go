@@ -161,7 +161,14 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 		return false, facts, nil
 	}
 	for i, d := range defined {
-		if err = d.install(ctx, tx, builds, mismatches[i] != nil); err == nil && facts.hasTenants && mismatches[i] != nil {
+		missing, current := mismatches[i] != nil, builds
+		if facts.hasTenants && !missing {
+			current, err = d.confineInstalled(ctx, tx, builds)
+		}
+		if err == nil {
+			err = d.install(ctx, tx, current, missing)
+		}
+		if err == nil && facts.hasTenants && missing {
 			err = d.declared().RestrictToTenants(ctx, tx)
 		}
 		if err != nil {
@@ -337,7 +344,10 @@ func (d *definition) runSetup(ctx context.Context, tx pgx.Tx, b versions.Build) 
 		if err := d.checkTableNames(ctx, tx, others); err != nil {
 			return err
 		}
-		return handlertx.CreateSchema(ctx, tx, b.Store, b.Storage(), d.tables, d.setup)
+		if err := handlertx.CreateSchema(ctx, tx, b.Store, b.Storage(), d.tables, d.setup); err != nil {
+			return err
+		}
+		return d.confineNew(ctx, tx, b)
 	}
 	if len(others) == 0 {
 		return nil, false, setup(ctx, tx)

@@ -67,7 +67,7 @@ func (s *store) repair(ctx context.Context, view projection.View[string, row], t
 	if err != nil {
 		return err
 	}
-	damaged, err := s.pool.Exec(ctx, "UPDATE readmodels."+view.Name+" SET cents = -1 WHERE tenant = $1 AND key = $2", s.tenantName(tenant), key)
+	damaged, err := s.pool.Exec(ctx, "UPDATE readmodels."+view.Name+"_v1 SET cents = -1 WHERE tenant = $1 AND key = $2", s.tenantName(tenant), key)
 	if err != nil || damaged.RowsAffected() != 1 {
 		return errors.Join(err, fmt.Errorf("damaged %d rows, want 1", damaged.RowsAffected()))
 	}

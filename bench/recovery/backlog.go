@@ -35,7 +35,7 @@ const delaySQL = `SELECT set_config('bench.delayed', 'yes', true), pg_sleep(0.3)
 var journal = projection.Projection{
 	Name: "journal", Version: 1, Effects: projection.FromBeginning, Events: events, Tables: []string{"journal"},
 	Setup: func(ctx context.Context, tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, `CREATE TABLE journal (position bigint PRIMARY KEY, tenant text NOT NULL)`)
+		_, err := tx.Exec(ctx, `CREATE TABLE journal (position bigint, tenant text, PRIMARY KEY (tenant, position))`)
 		return err
 	},
 	Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[entered]) error {
@@ -70,7 +70,7 @@ func DrainTime(ctx context.Context, pool *pgxpool.Pool, tenants bool) (float64, 
 }
 
 func drain(ctx context.Context, app *daybook.App, pool *pgxpool.Pool, tenant string) (time.Duration, error) {
-	const appliedSQL = `SELECT count(*) > $1 FROM readmodels.journal`
+	const appliedSQL = `SELECT count(*) > $1 FROM journal_v1.journal`
 	if err := enter(ctx, app, tenant, 1, 1); err != nil {
 		return 0, err
 	}

@@ -201,7 +201,7 @@ func (s *site) verify(ctx context.Context, t Totals) error {
 	}
 	want["count(*) FROM daybook.events"] = events
 	for view, n := range views {
-		want["coalesce(sum(value), 0)::bigint FROM readmodels."+view] = n
+		want["coalesce(sum(value), 0)::bigint FROM readmodels."+view+"_v1"] = n
 	}
 	return checkCounts(ctx, s.pool, want)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/bench/callers"
 	"github.com/daybook-go/daybook/bench/statements"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/projection"
 )
 
 const (
@@ -73,8 +74,8 @@ CREATE FUNCTION public.note_ddl() RETURNS event_trigger LANGUAGE plpgsql AS 'BEG
 CREATE EVENT TRIGGER note_ddl ON ddl_command_start EXECUTE FUNCTION public.note_ddl();
 CREATE TABLE public.control ()`
 
-func (s *site) open(ctx context.Context, c *contest) (err error) {
-	s.database = fmt.Sprint("bench_tenants_", s.tenants)
+// start creates the database, and runs an App with these further projections in it.
+func (s *site) start(ctx context.Context, c *contest, projections ...projection.Definition) (err error) {
 	if _, err := c.pool.Exec(ctx, "CREATE DATABASE "+s.database); err != nil {
 		return err
 	}
@@ -91,11 +92,17 @@ func (s *site) open(ctx context.Context, c *contest) (err error) {
 	s.app = daybook.New(s.pool, config)
 	c.atEnd(s.app.Close)
 	register(s.app)
+	s.app.Project(projections...)
 	if err := s.app.Migrate(ctx); err != nil {
 		return err
 	}
 	c.start(ctx, s.app.Run)
-	if err := s.app.WaitIdle(ctx); err != nil {
+	return s.app.WaitIdle(ctx)
+}
+
+func (s *site) open(ctx context.Context, c *contest) error {
+	s.database = fmt.Sprint("bench_tenants_", s.tenants)
+	if err := s.start(ctx, c); err != nil {
 		return err
 	}
 	if _, err := s.pool.Exec(ctx, countDDLSQL); err != nil {

@@ -128,7 +128,7 @@ func checkMoved(ctx context.Context, want int64, pools []*pgxpool.Pool) error {
 	var stored, viewed int64
 	for _, pool := range pools {
 		err := pool.QueryRow(ctx, `
-SELECT $1 + (SELECT count(*) FROM daybook.events WHERE tenant <> ''), $2 + (SELECT coalesce(sum(value), 0)::bigint FROM readmodels.counts)`,
+SELECT $1 + (SELECT count(*) FROM daybook.events WHERE tenant <> ''), $2 + (SELECT coalesce(sum(value), 0)::bigint FROM readmodels.counts_v1)`,
 			stored, viewed).Scan(&stored, &viewed)
 		if err != nil {
 			return err

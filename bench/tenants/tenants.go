@@ -127,7 +127,7 @@ func awaitView(ctx context.Context, app *daybook.App, pool *pgxpool.Pool) error 
 func checkCounts(ctx context.Context, want int64, pools ...*pgxpool.Pool) error {
 	var stored, viewed int64
 	for _, pool := range pools {
-		if err := pool.QueryRow(ctx, "SELECT $1 + (SELECT count(*) FROM daybook.events), $2 + (SELECT sum(value)::bigint FROM readmodels.counts)",
+		if err := pool.QueryRow(ctx, "SELECT $1 + (SELECT count(*) FROM daybook.events), $2 + (SELECT sum(value)::bigint FROM readmodels.counts_v1)",
 			stored, viewed).Scan(&stored, &viewed); err != nil {
 			return err
 		}

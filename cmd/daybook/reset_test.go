@@ -53,7 +53,7 @@ func newFullApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config) *daybook.A
 		Name: "lines", Version: 1, Effects: projection.FromBeginning, Events: apptest.Events, StoreSchema: cfg.Schema, Tables: []string{"lines"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, `
-CREATE TABLE lines (n serial PRIMARY KEY, tenant text, id text UNIQUE, cents bigint CHECK (cents > 0));
+CREATE TABLE lines (n serial PRIMARY KEY, tenant text, id text, cents bigint CHECK (cents > 0), UNIQUE (tenant, id));
 CREATE INDEX ON lines (cents);
 CREATE TYPE size AS ENUM ('small');
 CREATE TYPE pair AS (a size, b int);
@@ -91,7 +91,7 @@ func TestResetDropsOnlyWhatDaybookMade(t *testing.T) {
 			`CREATE SCHEMA "Day-Book"; COMMENT ON SCHEMA "Day-Book" IS 'ours'; CREATE SCHEMA readmodels; ALTER DEFAULT PRIVILEGES IN SCHEMA readmodels GRANT SELECT ON TABLES TO PUBLIC`,
 		},
 		"shared schemas with tenants": {
-			daybook.Config{Schema: "public", Tenants: true, ConfineReads: true},
+			daybook.Config{Schema: "public", Tenants: true},
 			"CREATE TABLE orders (id serial); CREATE FUNCTION one() RETURNS int RETURN 1; CREATE SCHEMA readmodels; CREATE TABLE readmodels.status_v9 (id int)",
 		},
 	} {

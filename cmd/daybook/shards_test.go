@@ -158,7 +158,7 @@ func TestCommandsOnShards(t *testing.T) {
 	want("deadletter discard --tenant bolt --consumer orders --reason test", 0)
 	want("deadletter list --shard s2", 0, "colt/1", "!bolt")
 
-	livetest.Exec(t, p1, `UPDATE readmodels.order_status SET cents = 9`)
+	livetest.Exec(t, p1, `UPDATE readmodels.order_status_v1 SET cents = 9`)
 	want("projection verify order_status --tenant acme", exitDifferent, "1 difference", "!acme0", "`daybook --shard s1 projection verify")
 	want(`projection verify order_status --tenant acme --repair '["acme0", "1"]'`, 1, "is not a key of tenant")
 	want("projection verify order_status --tenant acme --repair 1", 0, "0 differences")

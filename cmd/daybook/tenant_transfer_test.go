@@ -89,7 +89,7 @@ func TestTransferWithTenants(t *testing.T) {
 		target.wantColumn(`SELECT DISTINCT (flags >> 25)::text FROM daybook.events`, "1")
 		var emails []string
 		target.withTenants(keyset, func(_ *daybook.App, store *postgres.Store) {
-			for e, err := range store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
+			for e, err := range store.ReadAll(daybook.AllTenants(ctx), eventstore.Position{}, eventstore.Filter{}) {
 				joined, decodeErr := eventstore.DecodeAs[guestJoined](guestEvents, e)
 				livetest.Check(t, errors.Join(err, decodeErr))
 				emails = append(emails, joined.Payload.Email)
@@ -114,7 +114,7 @@ func TestTransferWithTenants(t *testing.T) {
 		}
 		wantContains(t, target.fail(whole, "import", "-", "--tenant", "acme"), "differs from --tenant")
 		target.withTenants(keyset, func(_ *daybook.App, store *postgres.Store) {
-			for e, err := range store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
+			for e, err := range store.ReadAll(daybook.AllTenants(ctx), eventstore.Position{}, eventstore.Filter{}) {
 				e.Metadata.Tenant = "acne"
 				_, importErr := store.Import(context.Background(), func(yield func(eventstore.RecordedEvent, error) bool) { yield(e, err) }, postgres.ImportConfig{})
 				if !errors.Is(importErr, eventstore.ErrInvalid) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -124,10 +125,10 @@ func (l *Log) nextPoll(after eventstore.Position) (since, due time.Time) {
 }
 
 // ReadAll reads the log up to the safe head at the time of the call; see [eventstore.AllReader]. It fetches pages of
-// 5,000 events or 4 MiB, and keeps no transaction open between them. If the store has tenants and ctx names one, it is
-// [Store.ReadTenant].
+// 5,000 events or 4 MiB, and keeps no transaction open between them. If the store has tenants, it is [Store.ReadTenant],
+// unless ctx comes from daybook.AllTenants.
 func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f eventstore.Filter) iter.Seq2[eventstore.RecordedEvent, error] {
-	if s.tenantOf(ctx) != "" {
+	if s.hasTenants && !tenancy.IsAll(ctx) {
 		return s.ReadTenant(ctx, after, f)
 	}
 	return s.noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {

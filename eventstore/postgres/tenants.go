@@ -43,6 +43,9 @@ func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eve
 	log := eventlog.Reader{DB: planned, Schema: s.cfg.Schema}
 	return s.noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		tenant, err := s.Tenant(ctx)
+		if tenant == "" {
+			err = tenancy.ErrNotAsked
+		}
 		if err := cmp.Or(err, f.Validate()); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
 			return

@@ -15,7 +15,7 @@ import (
 
 func run(ctx context.Context, east, west *pgxpool.Pool, out io.Writer) error {
 	// region shards
-	shards := daybook.NewShards(map[string]*pgxpool.Pool{"east": east, "west": west}, daybook.Config{ConfineReads: true}, register)
+	shards := daybook.NewShards(map[string]*pgxpool.Pool{"east": east, "west": west}, daybook.Config{}, register)
 	defer shards.Close()
 	if err := shards.Migrate(ctx); err != nil {
 		return err

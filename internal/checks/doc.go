@@ -7,7 +7,7 @@
 //   - figures: the published figures.
 //   - e2e: features, through App.
 //   - tenants: tenants and shards, through App.
-//   - laws: the six laws, on generated programs.
+//   - laws: the seven laws, on generated programs.
 //   - operations: each feature under each operation on stored data.
 //   - choices: the results and the cost of each choice.
 //   - linearizability: concurrent commands against a sequential model.

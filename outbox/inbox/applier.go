@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
 )
 
 // applier implements [consumer.Applier] by calling the inbox's handler.
@@ -61,21 +63,32 @@ func (p *plan) Load(b *pgx.Batch) {
 }
 
 // Apply implements [consumer.Plan].
-func (p *plan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
+func (p *plan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
+	if p.states != nil {
+		return p.applyForTenants(ctx, tx)
+	}
 	guarded := consumer.Guard(tx)
 	for i := range p.events {
 		if err := p.handleMessage(ctx, tx, guarded, i); err != nil {
 			return &consumer.EventError{Index: i, Err: err}
 		}
 	}
-	if p.states != nil { // the next plan can share the transaction
-		last.Queue(confineSQL, "")
-	}
 	return nil
 }
 
-// confineSQL confines later statements on read models to a tenant, as for the handler of a projection.
-const confineSQL = `SELECT set_config('daybook.handling', $1, true), set_config('daybook.reading', $1, true)`
+// applyForTenants confines the statements on read models to the tenant of each message, as for the handler of a projection.
+func (p *plan) applyForTenants(ctx context.Context, tx pgx.Tx) error {
+	session, ctx, guarded := handlertx.Open(ctx, tx, "")
+	for i := range p.events {
+		session.Event = i
+		session.Confine(handlertx.Scope{Tenant: tenancy.Of(&p.events[i].EventData)})
+		if err := p.handleMessage(ctx, tx, guarded, i); err != nil {
+			return cmp.Or[error](session.Err(), &consumer.EventError{Index: i, Err: err})
+		}
+	}
+	session.Release() // the next plan can share the transaction
+	return session.Err()
+}
 
 // handleMessage calls the handler for the message at index i, and converts a panic into an error.
 func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (err error) {
@@ -89,11 +102,6 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 	case tenancy.Deleting, tenancy.Deleted:
 		p.in.state.dropDeleted(tenant)
 		return nil
-	}
-	if p.states != nil { // for each message, because an inline projection of the last one may have ended it
-		if _, err := tx.Exec(ctx, confineSQL, tenant); err != nil {
-			return err
-		}
 	}
 	defer consumer.Recover(&err, "inbox: the handler of ", p.in.ref.Name)
 	ctx = copies.InInbox(p.EventContext(ctx, i), p.events[i].Position)

@@ -353,7 +353,7 @@ func (a *applier[S]) callOnFire(ctx context.Context, tx pgx.Tx, row Row[S]) (err
 	}
 	tap := handlertx.NewTap(tx)
 	session, ctx, guarded := handlertx.Open(tenancy.AsWorker(ctx, a.tenant), tap, "")
-	session.Confine(handlertx.Scope{Tenant: a.tenant, Tables: []string{a.rowSQL.Quoted}})
+	session.Confine(handlertx.Scope{Tenant: a.tenant})
 	if err = a.spec.OnFire(ctx, guarded, row); err == nil {
 		session.Release()
 	}

@@ -59,9 +59,6 @@ func expand(sql string, t *mapping.Table, tenants bool) string {
 			own = "x.tenant = " + arg + " AND"
 		}
 	}
-	if tenants {
-		sql = tenantsql.Own(sql)
-	}
 	return strings.NewReplacer("{table}", t.Quoted, "{columns}", t.SelectList, "{own}", own).Replace(sql)
 }
 

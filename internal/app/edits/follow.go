@@ -20,7 +20,6 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga"
@@ -171,7 +170,6 @@ func (f follower) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, ed
 			others = append(others, s)
 		}
 	}
-	ctx = versions.WithConfineReads(ctx, f.ConfineReads)
 	defer f.allowHandlers()()
 	var rebuilt []string
 	for _, s := range slices.Concat(views, others) {

@@ -40,7 +40,7 @@ var scenarios = map[string]struct {
 	"grants":        {testGrants, []string{"open tables", "open queues", "grants of the role", "lost grants"}},
 	"tags":          {testTags, []string{"new tags", "declared tags", "duplicate keys"}},
 	"brokers":       {testBrokers, []string{"broker settings"}},
-	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "security of tenants", "tables of tenants", "backup roles"}},
+	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "security of tenants", "tables of tenants", "backup roles", "SQL of tenants"}},
 	"erasures":      {testErasures, []string{"erasures", "remainders of erasures"}},
 	"declarations":  {testDeclarations, []string{"declarations of projections"}},
 	"mirrors":       {testMirrors, []string{"mirrors"}},
@@ -271,8 +271,14 @@ func testTenants(f *fixture) {
 	f.raises(f.release(), "tenancy to migrate", "daybook reset")
 
 	c := f.install(tenants, orders, totals)
-	f.passes(c, "security of tenants", "tables of tenants", "backup roles")
-	f.raises(f.release(tenants, orders, totals, func(r *Release) { r.ConfineReads = true }), "tables of tenants", "tenant-reads-unconfined")
+	f.passes(c, "security of tenants", "tables of tenants", "backup roles", "SQL of tenants")
+	history := func(r *Release) { r.Program.EventTables = []string{"totals"} } // only an event table can lack its index by tenant
+	f.exec("ALTER TABLE readmodels.totals_v1 DROP CONSTRAINT totals_v1_pkey")
+	f.raises(f.release(tenants, orders, totals, history), "tables of tenants", "tenant-index-missing")
+	f.exec(`UPDATE daybook.migrations SET applied_at = clock_timestamp();
+CREATE OR REPLACE VIEW readmodels.totals WITH (security_invoker) AS TABLE readmodels.totals_v1`)
+	f.raises(c, "SQL of tenants", sqlConverted)
+	f.passes(f.release(tenants, orders, totals, func(r *Release) { r.Accept = []string{sqlConverted} }), "SQL of tenants")
 	f.exec("CREATE ROLE backup LOGIN IN ROLE pg_read_all_data")
 	f.raises(c, "backup roles", "backup-denied:backup")
 	f.exec("ALTER TABLE readmodels.totals_v1 DISABLE ROW LEVEL SECURITY")

@@ -30,7 +30,6 @@ type Settings struct {
 	Accept        []string
 	AllowDataLoss []string
 	Tenants       bool
-	ConfineReads  bool
 	Privacy       privacy.Config
 
 	// SagaAccept is Config.Sagas.Accept.

@@ -84,13 +84,13 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	_, err := c.Fit(ctx, f.Pool, nil)
 	want(err, "fit of an edit")
 	_, err = c.Migrate(ctx, f.Pool)
-	want(err, "stored data", "saga installation", "projection shapes", "compatible versions", "code of views", "mirrors", "merged keys", "meanings of sagas", "remainders of erasures", "declarations of projections", "list start", "list queue")
+	want(err, "stored data", "saga installation", "projection shapes", "compatible versions", "code of views", "mirrors", "merged keys", "meanings of sagas", "remainders of erasures", "declarations of projections", "SQL of tenants", "list start", "list queue")
 	want(c.AfterMigrate(ctx, f.Pool), "list start")
 	want(c.BeforeStart(ctx, f.Pool), "grants of the role", "tenancy")
 	want(c.Start(ctx, f.Pool, nil), "installed", "stored data at start", "declared keys", "meanings of sagas", "declarations of projections", "list start", "list queue", "record")
 	want(c.Rerun(ctx, f.Pool), "imported data")
 	_, err = c.Rehearse(ctx, f.Pool, false)
-	want(err, "stored data", "saga installation", "projection shapes", "compatible versions", "mirrors", "merged keys", "meanings of sagas", "remainders of erasures", "declarations of projections", "new tags", "tenancy to rehearse", "source of keys",
+	want(err, "stored data", "saga installation", "projection shapes", "compatible versions", "mirrors", "merged keys", "meanings of sagas", "remainders of erasures", "declarations of projections", "SQL of tenants", "new tags", "tenancy to rehearse", "source of keys",
 		"list start", "list queue")
 	_, err = c.Findings(ctx, f.Target)
 	want(err, "list start", "list queue", "list audit", "list broker", "list unlisted")

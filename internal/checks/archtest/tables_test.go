@@ -79,7 +79,7 @@ var tableRules = map[string]tableRule{
 	"internal/testkit/trickletest":  {reads: "events outbox sagas segments store"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "consumers letters migrations operations outbox queued_commands saga_commands saga_drops saga_history saga_inputs saga_names sagas"},
-	"internal/readmodel/versions":   {reads: "consumers erasures migrations outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget
+	"internal/readmodel/versions":   {reads: "consumers erasures migrations outbox parked projection_checks segments subject_keys tenants", calls: "repeat_statistics"}, // it must commit with OnForget
 	"internal/app/rehearsal":        {reads: "stream_snapshots"},
 	"internal/readmodel/viewcheck":  {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},

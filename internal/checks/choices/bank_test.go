@@ -346,11 +346,11 @@ func receipts(events *eventstore.Catalog) projection.Definition {
 	return projection.Projection{
 		Name: "receipts", Version: 1, Inline: true, Events: events, Tables: []string{"receipts"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, "CREATE TABLE receipts (cents bigint NOT NULL)")
+			_, err := tx.Exec(ctx, "CREATE TABLE receipts (cents bigint NOT NULL, tenant text)")
 			return err
 		},
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[deposited]) error {
-			_, err := tx.Exec(ctx, "INSERT INTO receipts VALUES ($1)", e.Payload.Cents)
+			_, err := tx.Exec(ctx, "INSERT INTO receipts VALUES ($1, $2)", e.Payload.Cents, e.Metadata.Tenant)
 			return err
 		})},
 	}
@@ -368,7 +368,7 @@ func payrollsPerDay() projection.Definition {
 // payslips records the balance of each payee before a payroll, while the saga is already paying it.
 func (b *bank) payslips() projection.Definition {
 	return projection.Projection{
-		Name: "payslips", Version: 1, Events: payrollEvents, Tables: []string{"payslips"}, Loads: projection.AtEvent, Effects: projection.FromNow,
+		Name: "payslips", Version: 1, Events: payrollEvents, Tables: []string{"payslips"}, Loads: projection.AtEvent, Effects: projection.FromNow, Global: true,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE payslips (cents bigint NOT NULL)")
 			return err

@@ -10,11 +10,11 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// These snippets of docs/guides/tenants.md are compiled, but not run.
+// These snippets of docs/guides/tenants.md and docs/guides/row-security.md are compiled, but not run.
 
 func _(pool *pgxpool.Pool) *daybook.App {
 	// region config
-	app := daybook.New(pool, daybook.Config{Tenants: true, ConfineReads: true})
+	app := daybook.New(pool, daybook.Config{Tenants: true})
 	// endregion
 	return app
 }
@@ -28,4 +28,19 @@ func _() projection.Handler {
 	})
 	// endregion
 	return handler
+}
+
+func _(ctx context.Context, app *daybook.App, pool *pgxpool.Pool) (cents int64, _ error) {
+	// region sql
+	db := app.SQL(pool)
+	err := db.QueryRow(ctx, "SELECT sum(cents) FROM readmodels.balance").Scan(&cents)
+	// endregion
+	return cents, err
+}
+
+func _(ctx context.Context, app *daybook.App, pool *pgxpool.Pool) (pgx.Rows, error) {
+	// region all
+	rows, err := app.SQL(pool).Query(daybook.AllTenants(ctx), "SELECT tenant, sum(cents) FROM readmodels.balance GROUP BY tenant")
+	// endregion
+	return rows, err
 }

@@ -323,7 +323,6 @@ func TestDevelopmentRebuildsTenantsAndPersonalData(t *testing.T) {
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
 	w.cfg.Tenants = true
-	w.cfg.ConfineReads = true
 	w.cfg.MaxConns = 10
 	w.cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
 	edit := func(normalize func(string) string) func(*daybook.App) {
@@ -350,7 +349,7 @@ func TestDevelopmentRebuildsTenantsAndPersonalData(t *testing.T) {
 	if _, err := app.Send(acme, "2", joined{"2", "ADA@example.com"}); !errors.Is(err, eventstore.ErrTaken) {
 		t.Errorf("a claim that the changed key makes a duplicate: got %v, want ErrTaken", err)
 	}
-	w.want("SELECT relforcerowsecurity FROM pg_class WHERE oid = 'readmodels.people_v1'::regclass", "true")
+	w.want("SELECT daybook.is_confined('readmodels.people')", "true")
 
 	t.Log("an erasure that waits for the view outlasts an edit")
 	livetest.Check(t, admin.New(w.pool, "").Pause(t.Context(), "people", 1))
@@ -370,7 +369,6 @@ func TestDevelopmentRebuildsTenantsAndPersonalData(t *testing.T) {
 	w.want("SELECT tenant || ':' || words FROM readmodels.people", "acme:"+privacy.ErasedFor("1")+" globex:ada@example.com")
 
 	w.cfg.Tenants = false
-	w.cfg.ConfineReads = false
 	apptest.WantError(t, w.build(edit(strings.ToLower)).Migrate(t.Context()), "the store has tenants", "daybook reset --confirm")
 }
 

@@ -1,4 +1,4 @@
-// Package laws tests the six laws of docs/concepts/consistency.md on generated programs.
+// Package laws tests the seven laws of docs/concepts/consistency.md on generated programs.
 //
 // Each law has a generator of programs and of their input, and an oracle that shares no code with the library. The
 // programs use only the public API. The seed is fixed; -rapid.seed N chooses another, and -rapid.checks N sets the

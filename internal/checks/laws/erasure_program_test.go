@@ -86,7 +86,7 @@ type erasureHandlers struct{ Tables, OnForget, Partitioned, Expression, Extended
 // erasureProgram is passed to a child process as JSON.
 type erasureProgram struct {
 	Role                      erasureRole
-	Tenants, Confine          bool
+	Tenants                   bool
 	Snapshots, Cache          bool
 	Saga, Outbox, DeadLetters bool
 	EventTable                bool
@@ -112,7 +112,6 @@ func erasureDrawProgram(t *rapid.T) erasureProgram {
 		Version:  1,
 	}
 	p.ViewInterval = drawViewInterval(t)
-	p.Confine = p.Tenants && flag("confine")
 	p.Results = flag("results")
 	// A worker's rebuild of handlers would wait for the owner.
 	p.EventTable = p.EventTable && p.Role != erasureAsWorker
@@ -212,7 +211,7 @@ type erasureApp struct {
 
 func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
 	app := erasureApp{App: daybook.New(pool, daybook.Config{
-		Tenants: p.Tenants, ConfineReads: p.Confine, MaxConns: 8, Lease: 3 * time.Second, Logger: slog.New(slog.DiscardHandler),
+		Tenants: p.Tenants, MaxConns: 8, Lease: 3 * time.Second, Logger: slog.New(slog.DiscardHandler),
 		Privacy: privacy.Config{KMS: privacy.LocalKeyset(p.Keyset)}, Projections: projection.Config{Attempts: 1},
 		Store: postgres.Config{ViewInterval: p.ViewInterval},
 	})}

@@ -28,7 +28,7 @@ func TestErasedValuesLeaveTheStatistics(t *testing.T) {
 			t.Parallel()
 			owns := role != erasureAsWorker
 			w := erasureOpen(t, erasureProgram{
-				Role: role, Version: 1, Tenants: true, Confine: !owns, Snapshots: true, Saga: true, Outbox: true, DeadLetters: true, EventTable: owns,
+				Role: role, Version: 1, Tenants: true, Snapshots: true, Saga: true, Outbox: true, DeadLetters: true, EventTable: owns,
 				Views:    []erasureView{{Search: true}, {Inline: true, State: true}},
 				Handlers: []erasureHandlers{{Tables: owns, OnForget: true, Partitioned: true, Expression: true, Extended: true}},
 			})

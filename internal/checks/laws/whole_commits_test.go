@@ -281,7 +281,7 @@ func TestWholeAppendAfterACrashInIt(t *testing.T) {
 		deferred = `
 CREATE FUNCTION public.balanced() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-  IF (SELECT sum(debits - credits) FROM readmodels.parts0) <> 0 THEN RAISE check_violation; END IF;
+  IF (SELECT sum(debits - credits) FROM parts0_v1.parts0) <> 0 THEN RAISE check_violation; END IF;
   RETURN NULL;
 END $$;
 CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON parts0_v1.parts0 INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION public.balanced()`

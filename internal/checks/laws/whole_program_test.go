@@ -196,13 +196,14 @@ func (p wholeProgram) handler(name string, v wholeProjection, hooks wholeHooks) 
 		} else if runs.fails(part) {
 			return part.Fault.raise(ctx, tx)
 		}
-		_, err := tx.Exec(ctx, "INSERT INTO "+name+" (key, debits, credits) VALUES ($1, $2, $3)", part.Append, add.Debits, add.Credits)
+		_, err := tx.Exec(ctx, "INSERT INTO "+name+" (key, debits, credits, tenant) VALUES ($1, $2, $3, $4)",
+			part.Append, add.Debits, add.Credits, eventstore.MetadataFrom(ctx).Tenant)
 		return err
 	}
 	h := projection.Projection{Name: name, Version: 1, Effects: projection.FromBeginning, Events: wholeEvents, Tables: []string{name}}
 	h.FromLog = p.Subscribes
 	h.Setup = func(ctx context.Context, tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, "CREATE TABLE "+name+" (key text, debits int, credits int)")
+		_, err := tx.Exec(ctx, "CREATE TABLE "+name+" (key text, debits int, credits int, tenant text)")
 		return err
 	}
 	h.Handlers = append(h.Handlers, projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[wholeDebit]) error {

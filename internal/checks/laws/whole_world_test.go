@@ -107,7 +107,7 @@ func (w *wholeWorld) read(i int) map[string]wholeRow {
 		row wholeRow
 	)
 	seen := map[string]wholeRow{}
-	rows, _ := w.pool.Query(context.Background(), "SELECT key, sum(debits)::int, sum(credits)::int FROM readmodels."+wholeName(i)+" GROUP BY key")
+	rows, _ := livetest.AllTenants(w.pool).Query(context.Background(), "SELECT key, sum(debits)::int, sum(credits)::int FROM readmodels."+wholeName(i)+" GROUP BY key")
 	_, err := pgx.ForEachRow(rows, []any{&key, &row.Debits, &row.Credits}, func() error {
 		seen[key] = row
 		return nil

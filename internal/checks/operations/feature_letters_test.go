@@ -14,7 +14,7 @@ import (
 // statements fails for the notes that the outside rejects. It has no OnForget, so every erasure rebuilds it.
 func statements(s *shop) projection.Projection {
 	return projection.Projection{
-		Name: "statements", Version: 1, Events: accountEvents, Tables: []string{"statements"},
+		Name: "statements", Version: 1, Events: accountEvents, Tables: []string{"statements"}, Global: true,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE statements (customer text, account text, email text, note text)")
 			return err

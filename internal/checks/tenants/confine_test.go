@@ -17,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -49,9 +48,9 @@ func ownerRole(t *testing.T, super *pgxpool.Pool) *pgxpool.Pool {
 	return livetest.Connect(t, cfg)
 }
 
-func confinedApp(t *testing.T, pool *pgxpool.Pool, confine bool, projections ...projection.Definition) *daybook.App {
+func confinedApp(t *testing.T, pool *pgxpool.Pool, projections ...projection.Definition) *daybook.App {
 	app := daybook.New(pool, daybook.Config{
-		Tenants: true, ConfineReads: confine, MaxConns: apptest.FewConns, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Tenants: true, MaxConns: apptest.FewConns, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Projections: projection.Config{Attempts: 1},
 	})
 	t.Cleanup(app.Close)
@@ -87,7 +86,7 @@ func TestHandlersWriteOnlyTheirTenant(t *testing.T) {
 	t.Parallel()
 	const refused = "in journal_v1.journal: fill the column tenant"
 	var statement func(context.Context, pgx.Tx) error
-	journal := tableProjection("journal", "tenant text, n int UNIQUE", func(ctx context.Context, tx pgx.Tx, _ projection.Event[meterRead]) error {
+	journal := tableProjection("journal", "tenant text, n int, UNIQUE (tenant, n)", func(ctx context.Context, tx pgx.Tx, _ projection.Event[meterRead]) error {
 		return statement(ctx, tx)
 	})
 	journal.Inline = true
@@ -98,14 +97,14 @@ func TestHandlersWriteOnlyTheirTenant(t *testing.T) {
 		}
 	}
 	pool := ownerRole(t, newDatabase(t))
-	app := confinedApp(t, pool, false, journal)
+	app := confinedApp(t, pool, journal)
 	livetest.Check(t, app.Migrate(t.Context()))
 	acme := apptest.AddTenant(t, app, "acme")
 
-	// The table as release b12a9cb leaves it.
+	// The table has the triggers of release b12a9cb, and a policy of release 0.7.
 	livetest.Exec(t, pool, `
 INSERT INTO journal_v1.journal VALUES ('acme', 1), ('globex', 2), (NULL, 3);
-DROP POLICY daybook_named ON journal_v1.journal;
+CREATE POLICY daybook_named ON journal_v1.journal AS RESTRICTIVE USING (true);
 DROP TRIGGER daybook_tenant_new ON journal_v1.journal;
 DROP TRIGGER daybook_tenant_all ON journal_v1.journal;
 CREATE OR REPLACE TRIGGER daybook_tenant AFTER UPDATE OR DELETE ON journal_v1.journal FOR EACH ROW
@@ -121,7 +120,7 @@ CREATE OR REPLACE TRIGGER daybook_tenant AFTER UPDATE OR DELETE ON journal_v1.jo
 	livetest.Exec(t, pool, "UPDATE journal_v1.journal SET n = n") // Migrate gives way
 	livetest.Check(t, reader.Rollback(t.Context()))
 	livetest.Check(t, <-migrated)
-	wantFindings(t, app, "tenant-reads-unconfined")
+	wantFindings(t, app)
 
 	send := func(f func(context.Context, pgx.Tx) error) error {
 		statement = f
@@ -130,7 +129,7 @@ CREATE OR REPLACE TRIGGER daybook_tenant AFTER UPDATE OR DELETE ON journal_v1.jo
 	}
 	newRows := []func(context.Context, pgx.Tx) error{
 		exec("INSERT INTO journal VALUES ('globex', 9)"),
-		exec("INSERT INTO journal VALUES (NULL, 9) ON CONFLICT (n) DO UPDATE SET n = 10"),
+		exec("INSERT INTO journal VALUES (NULL, 9) ON CONFLICT (tenant, n) DO UPDATE SET n = 10"),
 		exec("UPDATE journal SET tenant = 'globex' WHERE n = 1"),
 		exec("UPDATE journal SET tenant = NULL WHERE n = 1"),
 		func(ctx context.Context, tx pgx.Tx) error { return copyInto(ctx, tx, "journal", "globex", 9) },
@@ -143,34 +142,30 @@ CREATE OR REPLACE TRIGGER daybook_tenant AFTER UPDATE OR DELETE ON journal_v1.jo
 			return exec("INSERT INTO journal VALUES ('globex', 9)")(ctx, tx)
 		},
 	}
-	for _, f := range append(newRows,
-		exec("INSERT INTO journal SELECT tenant, -n FROM journal"),
-		exec("INSERT INTO journal VALUES ('acme', 2) ON CONFLICT (n) DO UPDATE SET tenant = 'acme'"),
-		exec("UPDATE journal SET tenant = 'acme' WHERE n = 3"),
-		exec("DELETE FROM journal WHERE n = 2"),
-		exec("DELETE FROM journal WHERE n = 3"),
-	) {
-		apptest.WantError(t, send(f), refused)
-	}
-	apptest.WantError(t, send(exec("TRUNCATE journal")), "journal_v1.journal", "use DELETE")
-	livetest.Check(t, send(exec("INSERT INTO journal SELECT 'acme', sum(n) FROM journal"))) // reads all tenants
-
-	app = confinedApp(t, pool, true, journal)
-	wantFindings(t, app, "tenant-security-missing") // the same release has started before
-	livetest.Check(t, app.Migrate(t.Context()))
-	wantFindings(t, app, "backup-denied")
 	for _, f := range newRows {
 		apptest.WantError(t, send(f), refused)
 	}
-	livetest.Check(t, send(exec("INSERT INTO journal SELECT 'acme', sum(n) FROM journal")))
+	apptest.WantError(t, send(exec("INSERT INTO journal VALUES ('globex', 2) ON CONFLICT (tenant, n) DO UPDATE SET tenant = 'acme'")), refused)
+	apptest.WantError(t, send(exec("TRUNCATE journal")), "is not a table")
+	livetest.Check(t, send(exec("DELETE FROM journal WHERE n IN (2, 3)")))
+	livetest.Check(t, send(exec("INSERT INTO journal SELECT 'acme', 5 + sum(n) FROM journal")))
 	livetest.Check(t, send(exec("UPDATE journal SET n = n * 10")))
-	if got := livetest.QueryColumn[int](t, pool, "SELECT n FROM journal_v1.journal ORDER BY n"); !slices.Equal(got, []int{2, 3, 10, 60, 70}) {
+	if got := livetest.QueryColumn[int](t, pool, "SELECT n FROM journal_v1.journal ORDER BY n"); !slices.Equal(got, []int{2, 3, 10, 60}) {
 		t.Errorf("got %v, want only the rows of acme to be summed and changed", got)
 	}
 
-	app = confinedApp(t, pool, false, journal)
+	journal.Global = true // it reads all rows, but still writes only those of its tenant
+	app = confinedApp(t, pool, journal)
 	livetest.Check(t, app.Migrate(t.Context()))
-	wantFindings(t, app, "tenant-reads-unconfined")
+	for _, sql := range []string{
+		"INSERT INTO journal SELECT tenant, -n FROM journal",
+		"UPDATE journal SET tenant = 'acme' WHERE n = 3",
+		"DELETE FROM journal WHERE n = 2",
+		"DELETE FROM journal WHERE n = 3",
+	} {
+		apptest.WantError(t, send(exec(sql)), refused)
+	}
+	apptest.WantError(t, send(exec("TRUNCATE journal")), "journal_v1.journal", "use DELETE")
 }
 
 func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
@@ -180,7 +175,7 @@ func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
 	pool := ownerRole(t, super)
 	seen := tableProjection("seen", "tenant text, n int", func(ctx context.Context, tx pgx.Tx, e projection.Event[meterRead]) error {
 		var rows int
-		if err := tx.QueryRow(ctx, "SELECT count(*) FROM readmodels.totals_v1 WHERE tenant <> $1", e.Metadata.Tenant).Scan(&rows); err != nil {
+		if err := tx.QueryRow(ctx, "SELECT count(*) FROM readmodels.totals WHERE tenant <> $1", e.Metadata.Tenant).Scan(&rows); err != nil {
 			return err
 		}
 		if e.Payload.N == 7 && projection.Replaying(ctx) {
@@ -189,23 +184,24 @@ func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
 		return copyInto(ctx, tx, "seen", e.Metadata.Tenant, rows)
 	})
 	global := tableProjection("everyone", "n int", func(ctx context.Context, _ pgx.Tx, _ projection.Event[meterRead]) error {
-		projection.Queue(ctx, "INSERT INTO everyone SELECT count(*) FROM readmodels.totals_v1")
+		projection.Queue(ctx, "INSERT INTO everyone SELECT count(*) FROM readmodels.totals")
 		return nil
 	})
 	seen.Reads, global.Reads = []string{"totals"}, []string{"totals"}
+	global.Global = true
 	usage := window.New(window.Config[int]{
 		Name: "usage", Version: 1, Events: meterEvents, Windows: window.Tumbling(time.Minute), Late: window.Freeze,
 		Folds: []window.Fold[int]{window.On(
 			func(e projection.Event[meterRead]) (string, time.Time) { return e.Stream.ID, e.Payload.At },
 			func(n int, _ projection.Event[meterRead]) (int, error) { return n + 1, nil })},
 		OnFire: func(ctx context.Context, tx pgx.Tx, _ window.Row[int]) error {
-			_, err := tx.Exec(ctx, "INSERT INTO seen_v1.seen VALUES ('acme', 0)")
+			_, err := tx.Exec(ctx, "INSERT INTO readmodels.seen VALUES ('acme', 0)")
 			return err
 		},
 	})
 	totals := meterTotals(1)
 	totals.Inline = true
-	app := confinedApp(t, pool, true, totals, seen, global, usage)
+	app := confinedApp(t, pool, totals, seen, global, usage)
 	app.EventTable("history", 1)
 	livetest.Check(t, app.Migrate(t.Context()))
 	acme, globex := apptest.AddTenant(t, app, "acme"), apptest.AddTenant(t, app, "globex")
@@ -224,13 +220,12 @@ func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
 	}
 	want(pool, "SELECT tenant || n FROM readmodels.seen ORDER BY 1", "acme0", "globex0")
 	want(pool, "SELECT n::text FROM readmodels.everyone", "2", "2")
-	wantFindings(t, app, "backup-denied")
-	wantFindings(t, confinedApp(t, super, true, totals), "backup-denied", "tenant-reads-unconfined")
+	wantFindings(t, app)
 
 	cfg := pool.Config()
 	cfg.ConnConfig.RuntimeParams["daybook.tenant"] = "globex"
 	named := livetest.Connect(t, cfg)
-	for _, relation := range []string{"totals", "totals_v1", "seen", "usage", "history"} {
+	for _, relation := range []string{"totals", "seen", "usage", "history"} {
 		want(named, "SELECT tenant FROM readmodels."+relation, "globex")
 	}
 	if report, err := admin.New(named, "").Verify(t.Context(), "totals", nil); err != nil || report.Different != 0 {
@@ -238,7 +233,7 @@ func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
 	}
 
 	livetest.Exec(t, pool, "INSERT INTO seen_v1.seen VALUES (NULL, 0)")
-	deleter := confinedApp(t, named, true, totals)
+	deleter := confinedApp(t, named, totals)
 	livetest.Check(t, deleter.Tenants().Suspend(t.Context(), "acme", "test", "test"))
 	status, err := deleter.Tenants().Delete(t.Context(), "acme", "test", "test")
 	if !errors.Is(err, daybook.ErrFinding) || !strings.Contains(fmt.Sprint(status.Unchecked), "seen_v1.seen has rows whose tenant is NULL") {
@@ -272,7 +267,7 @@ func TestApplicationRoleSeesTheTenantItNames(t *testing.T) {
 		}
 		return err
 	})
-	owner, app := confinedApp(t, pool, false, meterTotals(1), bulk), confinedApp(t, role, false, meterTotals(1), bulk)
+	owner, app := confinedApp(t, pool, meterTotals(1), bulk), confinedApp(t, role, meterTotals(1), bulk)
 	owner.EventTable("history", 1)
 	app.EventTable("history", 1)
 	livetest.Check(t, owner.Migrate(t.Context()))
@@ -295,25 +290,27 @@ func TestApplicationRoleSeesTheTenantItNames(t *testing.T) {
 			t.Errorf("%s does not use the index: %s", sql, plan)
 		}
 	}
-	wantIndex("EXPLAIN SELECT FROM bulk_v1.bulk WHERE n = 7")
 	for _, named := range [][]string{{"acme", "globex"}, {"globex"}, {"acme", "globex"}} { // with one prepared statement
 		livetest.Check(t, pgx.BeginFunc(t.Context(), conn, func(tx pgx.Tx) error {
+			setting := "*"
 			if len(named) == 1 {
-				livetest.Exec(t, tx, "SELECT set_config('daybook.tenant', $1, true)", named[0])
+				setting = named[0]
 			}
+			livetest.Exec(t, tx, "SELECT set_config('daybook.tenant', $1, true)", setting)
 			for _, relation := range []string{"totals", "history"} {
-				if got := livetest.QueryColumn[string](t, tx, "SELECT tenant FROM readmodels."+relation+" WHERE '' <> ' /* daybook */' ORDER BY 1"); !slices.Equal(got, named) {
+				if got := livetest.QueryColumn[string](t, tx, "SELECT tenant FROM readmodels."+relation+" ORDER BY 1"); !slices.Equal(got, named) {
 					t.Errorf("%s shows %q, want %q", relation, got, named)
 				}
 			}
 			return nil
 		}))
 	}
-	wantIndex(tenantsql.Own("EXPLAIN SELECT FROM bulk_v1.bulk WHERE n = 7"))
+	livetest.Exec(t, conn, "SET daybook.tenant = 'acme'")
+	wantIndex("EXPLAIN SELECT FROM readmodels.bulk WHERE n = 7")
 
 	store, err := app.Open(t.Context())
 	livetest.Check(t, err)
-	for ctx, want := range map[context.Context][]string{globex: {"globex"}, t.Context(): {"acme", "globex"}} {
+	for ctx, want := range map[context.Context][]string{globex: {"globex"}, daybook.AllTenants(t.Context()): {"acme", "globex"}} {
 		var all, paged []string
 		for e, err := range store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
 			livetest.Check(t, err)
@@ -328,12 +325,7 @@ func TestApplicationRoleSeesTheTenantItNames(t *testing.T) {
 		}
 	}
 
-	wantFindings(t, app, "tenant-reads-unconfined")
+	wantFindings(t, app)
 	livetest.Exec(t, pool, "DROP INDEX history_v1.history_tenant_position_idx")
-	wantFindings(t, app, "tenant-index-missing", "tenant-reads-unconfined")
-
-	onlyViews := confinedApp(t, role, false, meterTotals(1))
-	wantFindings(t, onlyViews)
-	livetest.Exec(t, pool, "CREATE INDEX ON readmodels.totals_v1 (lower(key))")
-	wantFindings(t, onlyViews, "tenant-reads-unconfined")
+	wantFindings(t, app, "tenant-index-missing")
 }

@@ -31,7 +31,7 @@ import (
 // deletionCopy returns a projection that copies notes to a table.
 func deletionCopy(name, tenantColumn string, declare bool) projection.Projection {
 	p := projection.Projection{
-		Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: deletionEvents,
+		Name: name, Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: deletionEvents, Global: tenantColumn != "tenant",
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, fmt.Sprintf("CREATE TABLE %s (%s text, note text)", name, tenantColumn))
 			return err

@@ -28,42 +28,38 @@ func taggedMeters(version int) projection.View[string, meterTags] {
 func TestContainsStaysWithinItsTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, confine := range []bool{false, true} {
-		pool := ownerRole(t, newDatabase(t))
-		tagged := taggedMeters(1)
-		app := confinedApp(t, pool, confine, tagged)
-		livetest.Check(t, app.Migrate(t.Context()))
-		livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
-		acme := apptest.AddTenant(t, app, "acme")
-		viewsSend(t, acme, app, "cellar", meterRead{meterStart, 1})
-		viewsSend(t, apptest.AddTenant(t, app, "globex"), app, "cellar", meterRead{meterStart, 2})
-		livetest.Check(t, apptest.WaitIdle(t, app))
-		rebuildProjection(t, pool, "tagged")
-		if !confine {
-			wantFindings(t, app) // the index does not weaken row security
-		}
+	pool := ownerRole(t, newDatabase(t))
+	tagged := taggedMeters(1)
+	app := confinedApp(t, pool, tagged)
+	livetest.Check(t, app.Migrate(t.Context()))
+	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
+	acme := apptest.AddTenant(t, app, "acme")
+	viewsSend(t, acme, app, "cellar", meterRead{meterStart, 1})
+	viewsSend(t, apptest.AddTenant(t, app, "globex"), app, "cellar", meterRead{meterStart, 2})
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	rebuildProjection(t, pool, "tagged")
+	wantFindings(t, app)
 
-		tx, err := pool.Begin(t.Context())
-		livetest.Check(t, err)
-		defer tx.Rollback(t.Context())
-		livetest.Exec(t, tx, `INSERT INTO readmodels.tagged_v1 SELECT 'acme', 'k' || g, '["filler"]' FROM generate_series(1, 10000) g;
+	tx, err := pool.Begin(t.Context())
+	livetest.Check(t, err)
+	defer tx.Rollback(t.Context())
+	livetest.Exec(t, tx, `INSERT INTO readmodels.tagged_v1 SELECT 'acme', 'k' || g, '["filler"]' FROM generate_series(1, 10000) g;
 ANALYZE readmodels.tagged_v1`)
-		const readSQL = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::int FROM pg_class WHERE relnamespace = 'readmodels'::regnamespace"
-		for tag, want := range map[string]int{"meter": 1, "read 1": 1, "read 2": 0, "filler": 10000} {
-			q := projection.Query{Where: map[string]any{"tags": projection.Contains(tag)}, Limit: 20}
-			before := livetest.QueryValue[int](t, tx, readSQL)
-			page, err := tagged.Find(acme, tx, q)
-			livetest.Check(t, err)
-			if read := livetest.QueryValue[int](t, tx, readSQL) - before; read > 250 {
-				t.Errorf("ConfineReads %t: the page of %q reads %d rows", confine, tag, read)
-			}
-			total, err := tagged.Count(acme, tx, q)
-			if err != nil || int(total) != want || len(page.Rows) != min(want, q.Limit) {
-				t.Errorf("ConfineReads %t: %q finds %d of %d rows, %v, want %d", confine, tag, len(page.Rows), total, err, want)
-			}
+	const readSQL = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::int FROM pg_class WHERE relnamespace = 'readmodels'::regnamespace"
+	for tag, want := range map[string]int{"meter": 1, "read 1": 1, "read 2": 0, "filler": 10000} {
+		q := projection.Query{Where: map[string]any{"tags": projection.Contains(tag)}, Limit: 20}
+		before := livetest.QueryValue[int](t, tx, readSQL)
+		page, err := tagged.Find(acme, tx, q)
+		livetest.Check(t, err)
+		if read := livetest.QueryValue[int](t, tx, readSQL) - before; read > 250 {
+			t.Errorf("the page of %q reads %d rows", tag, read)
 		}
-		livetest.Check(t, tx.Rollback(t.Context()))
+		total, err := tagged.Count(acme, tx, q)
+		if err != nil || int(total) != want || len(page.Rows) != min(want, q.Limit) {
+			t.Errorf("%q finds %d of %d rows, %v, want %d", tag, len(page.Rows), total, err, want)
+		}
 	}
+	livetest.Check(t, tx.Rollback(t.Context()))
 }
 
 // The index keeps the hash of a removed element, which could confirm a guess.

@@ -182,7 +182,7 @@ func (r *modelRun) observe() {
 
 // seeRows records the second column of the rows whose first column is the tenant.
 func (r *modelRun) seeRows(query string) {
-	rows, _ := r.app.pool.Query(r.t.Context(), "SELECT value::text FROM ("+query+") x(tenant, value) WHERE coalesce(tenant, '') = $1 ORDER BY 1", r.tenant)
+	rows, _ := livetest.AllTenants(r.app.pool).Query(r.t.Context(), "SELECT value::text FROM ("+query+") x(tenant, value) WHERE coalesce(tenant, '') = $1 ORDER BY 1", r.tenant)
 	values, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	r.see(query, err)
 	r.seen = append(r.seen, values...)

@@ -87,7 +87,7 @@ SELECT EXISTS (SELECT FROM daybook.segments g, daybook.events e WHERE g.consumer
 		livetest.Check(t, err)
 		earlier := eventlog.Origin{Claim: &tenantsql.Claim{Schema: "daybook", Tenant: "acme", Number: 1}}
 		//lint:ignore SA1019 Origin is deprecated only for applications.
-		_, err = store.Import(t.Context(), store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{Origin: earlier})
+		_, err = store.Import(t.Context(), store.ReadAll(daybook.AllTenants(t.Context()), eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{Origin: earlier})
 		wantIs(t, err, tenantsql.ErrTakenOver)
 	})
 	t.Run("cancel while the target fails", func(t *testing.T) {

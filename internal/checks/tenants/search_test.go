@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -32,11 +31,11 @@ func meterLabels(version int, search ...string) projection.View[string, meterLab
 func TestSearchStaysWithinItsTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, confine := range []bool{false, true} {
+	for _, inline := range []bool{false, true} {
 		pool := ownerRole(t, newDatabase(t))
 		labels := meterLabels(1, "key", "label")
-		labels.Inline = confine
-		app := apptest.Start(t, confinedApp(t, pool, confine, labels))
+		labels.Inline = inline
+		app := apptest.Start(t, confinedApp(t, pool, labels))
 		acme := apptest.AddTenant(t, app, "acme")
 		viewsSend(t, acme, app, "cellar", meterRead{meterStart, 1})
 		viewsSend(t, apptest.AddTenant(t, app, "globex"), app, "cellar", meterRead{meterStart, 2})
@@ -62,11 +61,11 @@ ANALYZE readmodels.labels_v1`)
 			page, err := labels.Find(acme, tx, q)
 			livetest.Check(t, err)
 			if read := livetest.QueryValue[int](t, tx, readSQL) - before; read > 250 {
-				t.Errorf("ConfineReads %t: the page of %q reads %d rows", confine, text, read)
+				t.Errorf("Inline %t: the page of %q reads %d rows", inline, text, read)
 			}
 			total, err := labels.Count(acme, tx, q)
 			if err != nil || int(total) != want || len(page.Rows) != min(want, q.Limit) {
-				t.Errorf("ConfineReads %t: %q finds %d of %d rows, %v, want %d", confine, text, len(page.Rows), total, err, want)
+				t.Errorf("Inline %t: %q finds %d of %d rows, %v, want %d", inline, text, len(page.Rows), total, err, want)
 			}
 		}
 		livetest.Check(t, tx.Rollback(t.Context()))
@@ -78,7 +77,7 @@ func TestSearchDoesNotWeakenRowSecurity(t *testing.T) {
 	t.Parallel()
 	pool := newDatabase(t)
 	deploy := func(view projection.Definition) *daybook.App {
-		app := confinedApp(t, pool, false, view)
+		app := confinedApp(t, pool, view)
 		livetest.Check(t, app.Migrate(t.Context()))
 		livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 		livetest.Check(t, apptest.WaitIdle(t, app))
@@ -96,17 +95,19 @@ func TestSearchDoesNotWeakenRowSecurity(t *testing.T) {
 	conn, err := role.Acquire(t.Context())
 	livetest.Check(t, err)
 	defer conn.Release()
-	wantRows := func(db pgsql.DB, want int) {
+	wantRows := func(setting string, want int) {
 		t.Helper()
-		if got := livetest.QueryValue[int](t, db, "SELECT count(*) FROM readmodels.labels_v2"); got != want {
+		livetest.Exec(t, conn, "SELECT set_config('daybook.tenant', $1, false)", setting)
+		if got := livetest.QueryValue[int](t, conn, "SELECT count(*) FROM readmodels.labels"); got != want {
 			t.Errorf("the prepared statement sees %d rows, want %d", got, want)
 		}
 	}
-	wantRows(conn, 2)
-	livetest.Exec(t, conn, "SET daybook.tenant = 'acme'")
-	wantRows(conn, 1)
+	wantRows("*", 2)
+	wantRows("acme", 1)
 
 	numeric := meterLabels(3, "label")
 	numeric.Indexes = [][]string{{"serial"}}
-	wantFindings(t, deploy(numeric), "tenant-reads-unconfined")
+	wantFindings(t, deploy(numeric))
+	wantRows("*", 2)
+	wantRows("acme", 1)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -39,8 +40,9 @@ func TestBackupsAndSubscriptionsCopyAllTenants(t *testing.T) {
 	super := connect("", "postgres")
 	livetest.Exec(t, super, "CREATE ROLE owner LOGIN PASSWORD 'owner'; GRANT CREATE ON DATABASE postgres TO owner")
 	totals := meterTotals(1)
-	totals.Inline = true
-	app := confinedApp(t, connect("owner", "postgres"), true, totals)
+	sums := forgetfulSums()
+	totals.Inline, sums.Inline = true, true
+	app := confinedApp(t, connect("owner", "postgres"), totals, sums)
 	livetest.Check(t, app.Migrate(t.Context()))
 	for _, tenant := range []string{"acme", "globex"} {
 		viewsSend(t, apptest.AddTenant(t, app, tenant), app, "m", meterRead{meterStart, 1})
@@ -53,18 +55,36 @@ func TestBackupsAndSubscriptionsCopyAllTenants(t *testing.T) {
 	}
 	livetest.Exec(t, super, "CREATE ROLE backup LOGIN PASSWORD 'backup' IN ROLE pg_read_all_data")
 	found, err := app.Findings(t.Context())
-	if err != nil || len(found) != 2 || found[0].ID() != "backup-denied:backup" || found[1].ID() != "backup-denied:owner" {
-		t.Fatalf("got %v, %v, want a finding for each role", found, err)
+	if err != nil || len(found) != 1 || found[0].ID() != "backup-denied:backup" {
+		t.Fatalf("got %v, %v, want a finding for the role backup", found, err)
 	}
-	for _, role := range []string{"backup", "owner"} {
-		if dump(role) || !dump(role, "--enable-row-security") {
-			t.Errorf("want pg_dump as %s to fail, and to copy both tenants with --enable-row-security", role)
-		}
+	if dump("backup") || !dump("backup", "--enable-row-security") {
+		t.Error("want pg_dump as backup to fail, and to copy both tenants with --enable-row-security")
+	}
+	if !dump("owner") {
+		t.Error("pg_dump as the owner does not copy both tenants")
 	}
 	grant, _, _ := strings.Cut(strings.TrimPrefix(found[0].Remedy, "run "), ";")
 	livetest.Exec(t, super, grant)
 	if wantFindings(t, app); !dump("backup") {
 		t.Errorf("pg_dump fails after %s", grant)
+	}
+
+	// A restored copy confines its handlers and its SQL views before any Migrate.
+	archive := filepath.Join(t.TempDir(), "archive")
+	livetest.Exec(t, super, "CREATE DATABASE restored OWNER owner")
+	for _, command := range [][]string{
+		{"pg_dump", "--format=custom", "--file=" + archive, "--dbname=" + address("owner", "postgres")},
+		{"pg_restore", "--exit-on-error", "--dbname=" + address("owner", "restored"), archive},
+	} {
+		if out, err := exec.CommandContext(t.Context(), filepath.Join(server.Binaries().Dir, command[0]), command[1:]...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", command[0], err, out)
+		}
+	}
+	restored := connect("owner", "restored")
+	for _, view := range []string{"readmodels.totals", "readmodels.sums", `"sums_v1$".sums`} {
+		wantNoTenant(t, restored, "TABLE "+view)
+		wantNumber(t, daybook.WithTenant(t.Context(), "acme"), app.SQL(restored), "SELECT count(*) FROM "+view, 1)
 	}
 
 	livetest.Exec(t, super, `

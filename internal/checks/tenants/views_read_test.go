@@ -138,7 +138,7 @@ func TestViewsSeparateTenants(t *testing.T) {
 		if err != nil || len(rows) != 1 || rows["42"].Cents != 200 {
 			t.Errorf("got %v, %v, want 200 cents for 42", rows, err)
 		}
-		_, err = async.Replay(app.Store().ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}))
+		_, err = async.Replay(app.Store().ReadAll(daybook.AllTenants(t.Context()), eventstore.Position{}, eventstore.Filter{}))
 		apptest.WantError(t, err, "several tenants")
 	})
 	t.Run("own column", func(t *testing.T) {

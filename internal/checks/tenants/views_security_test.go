@@ -73,8 +73,10 @@ func TestRowSecurityInEveryVersion(t *testing.T) {
 				}
 				return nil
 			}))
-			if got := livetest.QueryColumn[string](t, analyst, query); len(got) > 0 {
-				t.Errorf("%s shows the rows of %q without a tenant", relation, got)
+			if strings.Contains(relation, "_v") {
+				wantNumber(t, t.Context(), analyst, "SELECT count(*) FROM readmodels."+relation, 0)
+			} else {
+				wantNoTenant(t, analyst, query)
 			}
 		}
 	}
@@ -112,7 +114,7 @@ func TestUnprotectedTablesAreFindings(t *testing.T) {
 	shared, undeclared, global := meterCopies(1), meterCopies(1), meterTotals(1)
 	shared.Name, shared.Tables, shared.Setup = "shared", []string{"shared"}, deletionCopy("shared", "owner", true).Setup
 	undeclared.Name, undeclared.Tables, undeclared.Setup, undeclared.ForeignTables = "undeclared", nil, nil, true
-	global.Name, global.Global = "global", true
+	global.Name, global.Global, shared.Global = "global", true, true
 	app := apptest.NewWithTenants(t, pool, func(app *daybook.App) {
 		registerMeters(app)
 		app.EventTable("history", 1)
@@ -126,7 +128,7 @@ func TestUnprotectedTablesAreFindings(t *testing.T) {
 			got = append(got, f.ID())
 		}
 		slices.Sort(got)
-		if ids = slices.Concat([]string{"tenant-reads-unconfined"}, ids, []string{"tenants-share-table:shared", "tenants-share-table:undeclared"}); err != nil || !slices.Equal(got, ids) {
+		if err != nil || !slices.Equal(got, ids) {
 			t.Errorf("got %q, %v, want %q", got, err, ids)
 		}
 	}
@@ -134,7 +136,8 @@ func TestUnprotectedTablesAreFindings(t *testing.T) {
 	want()
 	livetest.Exec(t, pool, "ALTER TABLE readmodels.totals_v1 DISABLE ROW LEVEL SECURITY; DROP POLICY daybook_tenant ON copies_v1.copies")
 	want("tenant-security-missing:copies_v1.copies", "tenant-security-missing:readmodels.totals_v1")
-	livetest.Exec(t, pool, "ALTER TABLE readmodels.totals_v1 ENABLE ROW LEVEL SECURITY")
+	livetest.Exec(t, pool, "ALTER TABLE readmodels.totals_v1 ENABLE ROW LEVEL SECURITY; CREATE OR REPLACE VIEW readmodels.totals WITH (security_invoker) AS TABLE readmodels.totals_v1")
+	want("tenant-security-missing:copies_v1.copies", "tenant-security-missing:readmodels.totals_v1")
 	livetest.Check(t, app.Migrate(t.Context()))
 	want()
 }
@@ -161,12 +164,17 @@ func TestHandlersCannotChangeAnotherTenantsRows(t *testing.T) {
 	rebuildProjection(t, pool, "emails")
 
 	viewsSend(t, acme, app, "2", deletionJoin{User: "v", Note: "u"})
-	livetest.Until(t, pool, "the handler fails", "SELECT count(*) = 1 FROM daybook.letters WHERE errors::text LIKE '%row of another tenant%'")
-	livetest.Check(t, app.Erasures().Start(acme, erasure.Request{Tenant: "acme", Subject: "u", Actor: "test", Reason: "test"}))
-	livetest.Until(t, pool, "OnForget fails", "SELECT count(*) = 1 FROM daybook.projection_erasures WHERE error LIKE '%row of another tenant%'")
-	if got := livetest.QueryColumn[string](t, pool, "SELECT email FROM readmodels.emails ORDER BY tenant"); !slices.Equal(got, []string{"changed", "g"}) {
-		t.Errorf("got %q, want only the first change of acme", got)
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	want := func(emails ...string) {
+		t.Helper()
+		if got := livetest.QueryColumn[string](t, pool, "SELECT email FROM readmodels.emails WHERE subject = 'u' ORDER BY tenant"); !slices.Equal(got, emails) {
+			t.Errorf("got %q, want %q", got, emails)
+		}
 	}
+	want("changed", "g")
+	livetest.Check(t, app.Erasures().Start(acme, erasure.Request{Tenant: "acme", Subject: "u", Actor: "test", Reason: "test"}))
+	livetest.Until(t, pool, "the erasure completes", "SELECT bool_and(completed_at IS NOT NULL) FROM daybook.erasures")
+	want("g")
 }
 
 func meterCopies(version int) projection.Projection {

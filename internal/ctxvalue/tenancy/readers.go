@@ -1,6 +1,24 @@
 package tenancy
 
-import "context"
+import (
+	"context"
+	"fmt"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// ErrNotAsked is [ErrMissing] for a read that could also ask for all tenants.
+var ErrNotAsked = fmt.Errorf("%w in the context: pass one with daybook.WithTenant, or ask for all with daybook.AllTenants", eventstore.ErrNoTenant)
+
+type allKey struct{}
+
+// All returns a context without a tenant that asks for the data of all tenants.
+func All(ctx context.Context) context.Context {
+	return context.WithValue(Replace(ctx, ""), allKey{}, true)
+}
+
+// IsAll reports whether ctx derives from [All], and no tenant has been named or removed since.
+func IsAll(ctx context.Context) bool { return From(ctx) == "" && ctx.Value(allKey{}) != nil }
 
 type wholeLogKey struct{}
 

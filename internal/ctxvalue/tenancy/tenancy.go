@@ -39,9 +39,9 @@ func With(ctx context.Context, tenant string) context.Context {
 	return eventstore.WithMetadata(ctx, eventstore.Metadata{Tenant: tenant})
 }
 
-// Replace is like [With], but an empty tenant removes that of ctx.
+// Replace is like [With], but an empty tenant removes that of ctx, and undoes [All].
 func Replace(ctx context.Context, tenant string) context.Context {
-	if tenant == "" && From(ctx) != "" {
+	if tenant == "" && (From(ctx) != "" || IsAll(ctx)) {
 		return withoutTenant{ctx}
 	}
 	return With(ctx, tenant)
@@ -50,6 +50,9 @@ func Replace(ctx context.Context, tenant string) context.Context {
 type withoutTenant struct{ context.Context }
 
 func (c withoutTenant) Value(key any) any {
+	if key == (allKey{}) {
+		return nil
+	}
 	value := c.Context.Value(key)
 	if m, ok := value.(eventstore.Metadata); ok {
 		m.Tenant = ""

@@ -75,7 +75,7 @@ func findOwn(ctx context.Context, tx pgx.Tx, store string, builds []versions.Bui
 		if b.IsView() {
 			tables = append(tables, pgsql.Quote(b.Home, b.Storage()))
 		} else {
-			schemas = append(schemas, b.Storage())
+			schemas = append(schemas, b.Storage(), versions.ConfinedSchema(b.Storage()))
 		}
 	}
 	own.store = store

@@ -119,7 +119,7 @@ func (d Database) header(ctx context.Context) (record, error) {
 // events yields the events to export that follow a position.
 func (d Database) events(ctx context.Context, after, end int64) iter.Seq2[eventstore.RecordedEvent, error] {
 	if d.Tenant == "" {
-		return d.Store.ReadAll(tenancy.Replace(ctx, ""), eventstore.PositionAt(after), eventstore.Filter{})
+		return d.Store.ReadAll(tenancy.All(ctx), eventstore.PositionAt(after), eventstore.Filter{})
 	}
 	return d.log().OfTenant(ctx, d.Tenant, after, end)
 }

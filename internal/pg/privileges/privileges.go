@@ -118,6 +118,7 @@ UNION ALL -- workers write the tables of handler projections and windows
 SELECT x.grantee::regrole::text, format('schema %I', n.nspname), false, n.nspowner,
        format('GRANT USAGE ON SCHEMA %1$I TO %2$s; GRANT USAGE ON ALL SEQUENCES IN SCHEMA %1$I TO %2$s; '
               'GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA %1$I TO %2$s', n.nspname, x.grantee::regrole)
-  FROM functions f JOIN pg_namespace n ON n.nspname IN (f.storage, f.storage || '$next') AND n.nspowner = f.proowner AND n.nspacl IS NULL,
+  FROM functions f JOIN pg_namespace n ON n.nspname IN (f.storage, f.storage || '$', f.storage || '$next', f.storage || '$next$')
+   AND n.nspowner = f.proowner AND n.nspacl IS NULL,
        tables t, aclexplode(t.relacl) x
  WHERE t.relname = 'consumers' AND x.privilege_type = 'UPDATE' AND x.grantee NOT IN (0, n.nspowner)`

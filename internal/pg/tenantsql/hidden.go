@@ -13,7 +13,7 @@ const hiddenSQL = `
 SELECT coalesce(min(c.oid::regclass::text), '') FROM pg_class c, LATERAL (
   SELECT bool_or(open) FILTER (WHERE polpermissive) AS admitted, bool_and(open) FILTER (WHERE NOT polpermissive) AS unrestricted
     FROM pg_policy p, LATERAL (SELECT pg_get_expr(p.polqual, p.polrelid) = 'true'
-      OR p.polname IN ('daybook_rows', 'daybook_tenant', 'daybook_named') AND {schema}.serves_tenants($3::text::regclass) AS open) o
+      OR p.polname IN ('daybook_rows', 'daybook_tenant') AND {schema}.serves_tenants($3::text::regclass) AS open) o
    WHERE p.polrelid = c.oid AND p.polcmd IN ('r', '*')
      AND EXISTS (SELECT FROM unnest(p.polroles) r WHERE CASE WHEN r = 0 THEN true ELSE pg_has_role(r, 'USAGE') END)) policies
  WHERE c.relrowsecurity AND (c.relnamespace = to_regnamespace($1) OR c.oid = to_regclass(nullif($2, ''))) AND row_security_active(c.oid)

@@ -2,6 +2,8 @@ package tenantsql
 
 import "strings"
 
-// Own marks a generated statement that selects the rows of its tenants itself. The policies that confine sessions and
-// handlers then leave it alone, so it can use every index; see the SQL function is_own_statement.
-func Own(sql string) string { return strings.Replace(sql, " ", " /* daybook */ ", 1) }
+const ownMark = " /* daybook */ "
+
+// Own marks a generated statement that selects the rows of its tenant itself, so that it may name the table of a version
+// where the application's SQL may not; see [VersionNames].
+func Own(sql string) string { return strings.Replace(sql, " ", ownMark, 1) }

@@ -79,9 +79,8 @@ CREATE INDEX ON {table} (recorded_at);
 CREATE INDEX ON {table} (correlation_id) WHERE correlation_id IS NOT NULL;
 CREATE TABLE _forms (type text PRIMARY KEY, digest text NOT NULL)`
 
-	// The comment is the mark of tenantsql.Own.
 	insertSQL = `
-INSERT /* daybook */ INTO {schema}.{table} (position, part, id, stream_id, category, aggregate_id, version, type, recorded_at, tenant, correlation_id, causation_id, payload, omitted)
+INSERT INTO {schema}.{table} (position, part, id, stream_id, category, aggregate_id, version, type, recorded_at, tenant, correlation_id, causation_id, payload, omitted)
 SELECT pos, part, id::uuid, category || '-' || stored_id, category, aggregate, version, type, at,
        nullif(tenant, ''), nullif(correlation, ''), nullif(causation, ''), nullif(payload, '')::jsonb, nullif(omitted, '')
   FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[], $6::bigint[], $7::text[], $8::timestamptz[],

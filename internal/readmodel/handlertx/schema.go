@@ -8,22 +8,32 @@ import (
 
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/readmodel/versions"
 )
 
 // Setup is a projection's function that creates its tables.
 type Setup func(context.Context, pgx.Tx) error
 
 // Enter puts schema first in the search path and allows TRUNCATE of its tables, until the transaction ends or restore is
-// called.
-func Enter(ctx context.Context, tx pgx.Tx, schema string) (restore func() error, err error) {
+// called. With confine, in a store with tenants, the views of its [versions.ConfinedSchema] precede it.
+func Enter(ctx context.Context, tx pgx.Tx, store, schema string, confine bool) (restore func() error, err error) {
+	var views any
+	if confine {
+		views = pgsql.Quote(versions.ConfinedSchema(schema))
+	}
 	var before string
-	var usable bool
-	if err := tx.QueryRow(ctx, enterSQL, pgsql.Quote(schema)).Scan(&before, nil, nil, &usable); err != nil {
+	var usable, confined bool
+	if err := tx.QueryRow(ctx, pgsql.Expand(enterSQL, store), pgsql.Quote(schema), views).Scan(&before, nil, nil, &usable, &confined); err != nil {
 		return nil, err
 	}
 	if !usable { // PostgreSQL would skip it, and might find tables of the same name elsewhere
 		return nil, consumer.Stop(fmt.Errorf("schema %q is missing or not granted to this role: grant USAGE on it and its sequences, "+
 			"and SELECT, INSERT, UPDATE, DELETE on its tables; if it was dropped, raise Version", schema))
+	}
+	if !confined {
+		return nil, consumer.Stop(fmt.Errorf("schema %s, which shows the handlers one tenant, is missing or not granted to this role: "+
+			"call App.Migrate as the owner of the tables", views))
 	}
 	return func() error {
 		_, err := tx.Exec(ctx, "SELECT set_config('search_path', $1, true), set_config('daybook.entered', '', true)", before)
@@ -32,16 +42,17 @@ func Enter(ctx context.Context, tx pgx.Tx, schema string) (restore func() error,
 }
 
 const enterSQL = `
-WITH old AS MATERIALIZED (SELECT current_setting('search_path') AS path)
-SELECT path, CASE WHEN NOT starts_with(path, $1) THEN set_config('search_path', concat_ws(', ', $1::text, nullif(path, '')), true) END,
-       set_config('daybook.entered', $1, true), coalesce(has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), false) FROM old`
+WITH old AS MATERIALIZED (SELECT current_setting('search_path') AS path, concat_ws(', ', to_regnamespace($2), $1::text) AS first)
+SELECT path, CASE WHEN NOT starts_with(path, first) THEN set_config('search_path', concat_ws(', ', first, nullif(path, '')), true) END,
+       set_config('daybook.entered', $1, true), coalesce(has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), false),
+       $2 IS NULL OR coalesce(has_schema_privilege(to_regnamespace($2)::oid, 'USAGE'), NOT ` + tenantsql.HasTenantsSQL + `) FROM old`
 
 // CreateSchema runs setup in a new schema, checks that it created tables there, and grants them to the store's workers.
 func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables []string, setup Setup) error {
 	if _, err := tx.Exec(ctx, "CREATE SCHEMA "+pgsql.Quote(schema)); err != nil {
 		return fmt.Errorf("the tables need the new schema %q: the name must be unused, and the role needs CREATE on the database: %w", schema, err)
 	}
-	restore, err := Enter(ctx, tx, schema)
+	restore, err := Enter(ctx, tx, store, schema, false)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ package handlertx
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -14,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // maxQueued bounds the statements of one round trip.
@@ -85,6 +84,7 @@ func (s *Session) Queue(sql string, args []any) {
 		return
 	}
 	s.uses++
+	s.refuseVersions(sql)
 	s.batch.Queue(s.tagged(sql), args...)
 	if s.events = append(s.events, s.Event); len(s.events) >= maxQueued {
 		s.Flush()
@@ -98,39 +98,45 @@ func (s *Session) Uses() int { return s.uses }
 type Scope struct {
 	// Tenant is empty in a store without tenants.
 	Tenant string
-	// Tables lists the quoted, qualified tables of the handler's projection. If none has the column tenant, the
-	// projection is global, and its reads are never confined.
-	Tables []string
+	// Global is set if the handler reads the rows of all tenants.
+	Global bool
 }
 
-// Confine makes later statements fail if they write a row of another tenant, or of none, in the Tables of any
-// projection. With Config.ConfineReads, they also see no such row. It applies until [Session.Release], or until the
-// transaction ends.
+// Confine makes later statements see only the tenant's rows in the SQL views of read models, and refuses those that name
+// the table of a version. They also fail if they write a row of another tenant, or of none, in the Tables of any
+// projection. It applies until [Session.Release], or until the transaction ends.
 func (s *Session) Confine(scope Scope) {
-	if scope.Tenant != s.scope.Tenant || scope.Tenant != "" && !slices.Equal(scope.Tables, s.scope.Tables) {
-		s.scope = scope
-		s.Queue(confineSQL, []any{scope.Tenant, scope.Tables})
+	if scope.Tenant == "" {
+		scope = Scope{}
+	}
+	if scope == s.scope {
+		return
+	}
+	s.scope = scope
+	reading := scope.Tenant
+	if scope.Global {
+		reading = tenantsql.AllTenants
+	}
+	s.Queue(confineSQL, []any{scope.Tenant, reading})
+}
+
+// confineSQL sets the tenant that later statements may write, and the one that they read.
+const confineSQL = `SELECT set_config('daybook.handling', $1, true), set_config('daybook.reading', $2, true)`
+
+// refuseVersions queues the check of the version tables that a confined statement may name.
+func (s *Session) refuseVersions(sql string) {
+	if s.scope.Tenant == "" || s.scope.Global {
+		return
+	}
+	if names := tenantsql.VersionNames(sql); names != nil {
+		s.Queue(tenantsql.RefuseVersionsSQL, []any{names})
 	}
 }
-
-const confineSQL = `
-SELECT set_config('daybook.handling', $1, true), set_config('daybook.reading', CASE WHEN EXISTS (
-  SELECT FROM unnest($2::text[]) t, LATERAL (SELECT FROM pg_attribute WHERE attrelid = to_regclass(t) AND attname = 'tenant' LIMIT 1) a)
-  THEN $1 ELSE '' END, true)`
 
 // Release undoes [Session.Confine] for the other users of the transaction, and sends the queued statements.
 func (s *Session) Release() {
 	s.Confine(s.outer)
 	s.Flush()
-}
-
-// Qualify returns the names of tables in schema, for [Scope].
-func Qualify(schema string, tables []string) []string {
-	names := make([]string, len(tables))
-	for i, table := range tables {
-		names[i] = pgsql.Quote(schema, table)
-	}
-	return names
 }
 
 // Err returns the failure of a queued statement. It is a [*consumer.EventError] if the event is known.

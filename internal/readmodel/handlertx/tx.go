@@ -32,6 +32,7 @@ func (s *Session) Use() {
 
 // Statement implements [pgsql.Interceptor].
 func (s *Session) Statement(sql string, args []any) (string, []any) {
+	s.refuseVersions(sql)
 	return s.tagged(sql), args
 }
 
@@ -74,8 +75,8 @@ func (t *sessionTx) Rollback(ctx context.Context) error {
 }
 
 func (t *sessionTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
-	if t.s.tag != "" && len(table) == 1 { // pgx caches the column types by table name
-		const schemaSQL = `SELECT n.nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $1::text::regclass`
+	if t.s.tag != "" && len(table) == 1 { // pgx caches the column types by table name, and COPY refuses a confined view
+		const schemaSQL = `SELECT rtrim(n.nspname, '$') FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $1::text::regclass`
 		var schema string
 		if err := t.flushed().QueryRow(ctx, schemaSQL, table.Sanitize()).Scan(&schema); err != nil {
 			return 0, err

@@ -50,7 +50,6 @@ func TestErasuresAndDeletionsWaitForTheTarget(t *testing.T) {
 		t.Run(fmt.Sprint("inline=", inline), func(t *testing.T) {
 			s := newShop(t)
 			s.cfg.Tenants = true
-			s.cfg.ConfineReads = true
 			view := books(1)
 			view.Inline = inline
 			s.check(s.build(view, s.mirror(view)).Migrate(s.ctx))

@@ -11,33 +11,20 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-type confineReadsKey struct{}
-
-// WithConfineReads returns a context in which [Build.RestrictToTenants] applies Config.ConfineReads. With another
-// context, the tables keep the value that they have.
-func WithConfineReads(ctx context.Context, on bool) context.Context {
-	return context.WithValue(ctx, confineReadsKey{}, on)
-}
-
 // hasHandlerTables reports whether the application's own SQL may write the tables of b.
 func (b Build) hasHandlerTables() bool { return !b.IsView() && !b.IsWindow() }
 
-// RestrictToTenants gives the tables of b row-level security by tenant, and confines handlers to the rows of their
-// tenant. Shadows inherit both. The store must have tenants.
+// RestrictToTenants gives the tables of b row-level security by tenant, keeps handlers from writing the rows of other
+// tenants, and confines the SQL views to the named tenant. Shadows inherit all of that. The store must have tenants.
 func (b Build) RestrictToTenants(ctx context.Context, tx pgx.Tx) error {
-	tables, _, err := b.tenantTables(ctx, tx)
+	tables, err := b.tenantTables(ctx, tx)
 	if err != nil || len(tables) == 0 {
 		return err
 	}
 	_, err = tx.Exec(ctx, pgsql.Expand(`
-SELECT {schema}.restrict_to_tenant(t), CASE WHEN $2 THEN {schema}.confine_handlers(t) END,
-       CASE WHEN $3::boolean IS NOT NULL THEN {schema}.confine_reads(t, $3) END
-  FROM unnest($1::text[]) name, to_regclass(name) t WHERE t IS NOT NULL`, b.Store),
-		tables, b.hasHandlerTables(), ctx.Value(confineReadsKey{}))
-	if err != nil || !b.IsView() {
-		return err
-	}
-	return b.fitNamedPolicy(ctx, tx, tables[0])
+SELECT {schema}.restrict_to_tenant(t), CASE WHEN $2 THEN {schema}.confine_handlers(t) END
+  FROM unnest($1::text[]) name, to_regclass(name) t WHERE t IS NOT NULL`, b.Store), tables, b.hasHandlerTables())
+	return err
 }
 
 // RestrictAll calls [Build.RestrictToTenants] for every version and shadow of the named projections. The store must have
@@ -69,7 +56,7 @@ func RestrictAll(ctx context.Context, db pgsql.Conn, store string, names []strin
 }
 
 func (b Build) displaceVacuums(ctx context.Context, tx pgx.Tx) error {
-	tables, _, err := b.tenantTables(ctx, tx)
+	tables, err := b.tenantTables(ctx, tx)
 	if err != nil || len(tables) == 0 {
 		return err
 	}
@@ -79,40 +66,40 @@ func (b Build) displaceVacuums(ctx context.Context, tx pgx.Tx) error {
 // TenantTable describes the protection of a table that has the column tenant.
 type TenantTable struct {
 	Name string
-	// Restricted is set if it has the policies and triggers of [Build.RestrictToTenants].
+	// Restricted is set if it has the policies, triggers and SQL view of [Build.RestrictToTenants].
 	Restricted bool
 	// Disabled is set if someone has turned its row-level security off.
 	Disabled bool
-	// ConfinesReads is set if Config.ConfineReads is in effect on it.
-	ConfinesReads bool
 	// Indexed is set if an index starts with the column.
 	Indexed bool
-	// UnsafeIndex is set if it has an index that PostgreSQL cannot use behind a policy, such as one on numeric, and
-	// its policy makes an exception for that.
-	UnsafeIndex bool
 }
 
-// CheckTenantTables reports whether b keeps the rows of tenants apart, as far as its columns show, and describes the
-// tables that have the column tenant.
-func (b Build) CheckTenantTables(ctx context.Context, db pgsql.DB) (separate bool, _ []TenantTable, _ error) {
-	names, separate, err := b.tenantTables(ctx, db)
+// UnconfinedViewsSQL selects the rows of the function sql_views whose SQL view can show the rows of several tenants. It
+// also works on the schema of an earlier release.
+const UnconfinedViewsSQL = `
+SELECT s.* FROM {schema}.sql_views() s JOIN pg_policy p ON p.polrelid = s.source AND p.polname = 'daybook_tenant'
+ WHERE NOT EXISTS (SELECT FROM pg_rewrite r JOIN pg_depend d ON d.classid = r.tableoid AND d.objid = r.oid
+                     JOIN pg_proc f ON f.tableoid = d.refclassid AND f.oid = d.refobjid WHERE r.ev_class = s.reader AND f.proname = 'shows_tenant')`
+
+// CheckTenantTables describes the tables of b that have the column tenant.
+func (b Build) CheckTenantTables(ctx context.Context, db pgsql.DB) ([]TenantTable, error) {
+	names, err := b.tenantTables(ctx, db)
 	if err != nil || len(names) == 0 {
-		return separate, nil, err
+		return nil, err
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(`
+WITH unconfined AS MATERIALIZED (`+UnconfinedViewsSQL+`)
 SELECT c.oid::regclass::text,
-       c.relrowsecurity AND policies @> '{daybook_tenant, daybook_named}' AND (NOT $2 OR triggers @> '{daybook_tenant, daybook_tenant_new}'),
+       c.relrowsecurity AND 'daybook_tenant' = ANY (policies) AND (NOT $2 OR triggers @> '{daybook_tenant, daybook_tenant_new}')
+         AND c.oid NOT IN (SELECT source FROM unconfined),
        NOT c.relrowsecurity AND 'daybook_tenant' = ANY (policies),
-       c.relforcerowsecurity AND 'daybook_handlers' = ANY (policies),
        EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[0]
-                WHERE i.indrelid = c.oid AND i.indisvalid AND a.attname = 'tenant'),
-       {schema}.has_unsafe_index(c.oid) AND `+hasExceptionSQL+`
+                WHERE i.indrelid = c.oid AND i.indisvalid AND a.attname = 'tenant')
   FROM unnest($1::text[]) t JOIN pg_class c ON c.oid = to_regclass(t),
        LATERAL (SELECT ARRAY(SELECT polname FROM pg_policy WHERE polrelid = c.oid) AS policies,
                        ARRAY(SELECT tgname FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled <> 'D') AS triggers) attached`, b.Store),
 		names, b.hasHandlerTables())
-	tables, err := pgx.CollectRows(rows, pgx.RowToStructByPos[TenantTable])
-	return separate, tables, err
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[TenantTable])
 }
 
 // TablesWithNullTenant returns the tables of handler projections that have rows whose tenant is NULL, as far as the role

@@ -74,6 +74,9 @@ func (b Build) renameStorage(ctx context.Context, tx pgx.Tx, name string) error 
 	if err != nil || !exists {
 		return err
 	}
+	if err := b.Unconfine(ctx, tx); err != nil { // no handler runs under the new name
+		return err
+	}
 	_, err = tx.Exec(ctx, "ALTER SCHEMA "+pgsql.Quote(b.Storage())+" RENAME TO "+pgsql.Quote(name))
 	return err
 }

@@ -19,19 +19,17 @@ func (b Build) WithTenants() bool {
 }
 
 // tenantTables returns the quoted names of the tables of b whose rows belong to the tenant in their column tenant.
-// complete is true if b has no other rows of tenants.
-func (b Build) tenantTables(ctx context.Context, tx pgsql.DB) (tables []string, complete bool, err error) {
+func (b Build) tenantTables(ctx context.Context, tx pgsql.DB) (tables []string, err error) {
 	if b.IsView() && strings.HasPrefix(b.Fingerprint, control.PerTenantView) {
-		return []string{pgsql.Quote(b.Home, b.Storage())}, true, nil
+		return []string{pgsql.Quote(b.Home, b.Storage())}, nil
 	} else if len(b.Tables) == 0 {
-		return nil, false, nil
+		return nil, nil
 	}
 	err = tx.QueryRow(ctx, `
-SELECT array_agg(format('%I.%I', $1::text, c.relname) ORDER BY c.oid) FILTER (WHERE a.attname IS NOT NULL),
-       bool_and(a.attname IS NOT NULL OR starts_with(c.relname, '_')) IS NOT FALSE
-  FROM pg_class c LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attname = 'tenant'
- WHERE c.relnamespace = to_regnamespace(quote_ident($1)) AND c.relkind IN ('r', 'p')`, b.Storage()).Scan(&tables, &complete)
-	return tables, complete, err
+SELECT array_agg(format('%I.%I', $1::text, c.relname) ORDER BY c.oid)
+  FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attname = 'tenant'
+ WHERE c.relnamespace = to_regnamespace(quote_ident($1)) AND c.relkind IN ('r', 'p')`, b.Storage()).Scan(&tables)
+	return tables, err
 }
 
 // PurgeTenant deletes a tenant's rows from every version and shadow of every projection. No worker may still be able to
@@ -59,7 +57,7 @@ func PurgeTenant(ctx context.Context, pool Beginner, db pgsql.DB, store, tenant 
 }
 
 func (b Build) purge(ctx context.Context, tx pgx.Tx, tenant string) error {
-	tables, _, err := b.tenantTables(ctx, tx)
+	tables, err := b.tenantTables(ctx, tx)
 	if err != nil || len(tables) == 0 {
 		return err
 	}

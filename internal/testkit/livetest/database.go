@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -85,21 +86,43 @@ func Exec(t testing.TB, db pgsql.DB, sql string, args ...any) int64 {
 	return tag.RowsAffected()
 }
 
-// QueryValue returns the result of a query with one row and one column.
+// AllTenants returns a DB whose statements see all tenants in read models.
+func AllTenants(db pgsql.DB) pgsql.DB {
+	return pgsql.Batcher(func(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+		return tenantsql.SendFor(ctx, db, tenantsql.AllTenants, b)
+	})
+}
+
+// probe calls read with db. A test inspects the whole store, so if a read model demands a tenant, probe asks for all.
+func probe(db pgsql.DB, read func(pgsql.DB) error) error {
+	const noTenant = "DB014" // SQLSTATE
+	err := read(db)
+	if _, inTx := db.(pgx.Tx); !inTx && pgsql.Is(err, noTenant) {
+		return read(AllTenants(db))
+	}
+	return err
+}
+
+// QueryValue returns the result of a query with one row and one column. Outside a transaction, and unless the connection
+// names a tenant, it sees all tenants.
 func QueryValue[T any](t testing.TB, db pgsql.DB, sql string, args ...any) T {
 	t.Helper()
 	var v T
-	if err := db.QueryRow(context.Background(), sql, args...).Scan(&v); err != nil {
+	if err := probe(db, func(db pgsql.DB) error { return db.QueryRow(context.Background(), sql, args...).Scan(&v) }); err != nil {
 		t.Fatalf("%s: %v", sql, err)
 	}
 	return v
 }
 
-// QueryColumn returns the values of a query with one column.
+// QueryColumn returns the values of a query with one column. It sees the same tenants as [QueryValue].
 func QueryColumn[T any](t testing.TB, db pgsql.DB, sql string, args ...any) []T {
 	t.Helper()
-	rows, _ := db.Query(context.Background(), sql, args...) // CollectRows returns the error
-	values, err := pgx.CollectRows(rows, pgx.RowTo[T])
+	var values []T
+	err := probe(db, func(db pgsql.DB) (err error) {
+		rows, _ := db.Query(context.Background(), sql, args...) // CollectRows returns the error
+		values, err = pgx.CollectRows(rows, pgx.RowTo[T])
+		return err
+	})
 	if err != nil {
 		t.Fatalf("%s: %v", sql, err)
 	}

@@ -1,4 +1,5 @@
--- Drops the schema of a handler projection's build, unless that would also drop an object of another schema.
+-- Drops the schema of a handler projection's build and that of confine_schema, unless that would also drop an object of
+-- another schema.
 CREATE OR REPLACE FUNCTION {schema}.drop_version_schema(storage text)
  RETURNS void
  LANGUAGE plpgsql
@@ -7,6 +8,9 @@ DECLARE
   ns        oid := to_regnamespace(quote_ident(storage));
   dependent text;
 BEGIN
+  IF right(storage, 1) <> '$' AND to_regnamespace(quote_ident(storage || '$')) IS NOT NULL THEN
+    PERFORM {schema}.drop_version_schema(storage || '$');
+  END IF;
   -- Rules, triggers and defaults have no schema of their own. Their address starts with that of their table.
   SELECT min(pg_describe_object(d.classid, d.objid, d.objsubid)) INTO dependent
     FROM (SELECT m.classid, m.objid FROM pg_depend m WHERE m.refclassid = 'pg_namespace'::regclass AND m.refobjid = ns

@@ -17,5 +17,6 @@ AS $function$
         WHERE t.oid = source AND starts_with(query, head)
           -- The rest, without literals and punctuation, has nothing but the guards.
           AND regexp_replace(replace(substr(query, length(head) + 1), '{schema}'::regnamespace || '.', ''), '''[^'']*''|::\w+|[\s\d(),;]', '', 'g')
-              ~ '^(WHERE(require_completeEXISTSSELECTFROMprojection_completecWHEREc\.consumer=ANDc\.version=)?(AND)?(require_row_security)?)?$')
+              ~ '^(WHERE(require_completeEXISTSSELECTFROMprojection_completecWHEREc\.consumer=ANDc\.version=)?(AND)?(require_row_security)?'
+                '(ANDshows_tenant[\w"$.]*tenantplans_all_tenantsANDrequire_named_tenantplans_all_tenantsserves_tenants)?)?$')
 $function$;

@@ -106,7 +106,7 @@ BEGIN
       END;
       -- Views of other schemas that name the old table follow, unless they compare both versions.
       FOR v IN SELECT w.* FROM {schema}.views_on(src) w JOIN pg_class c ON c.oid = w.reader JOIN pg_namespace n ON n.oid = c.relnamespace
-                WHERE n.nspname <> storage AND (n.nspname, c.relname) <> (src_home, t) AND w.reader NOT IN (SELECT reader FROM {schema}.views_on(dst)) LOOP
+                WHERE n.nspname NOT IN (storage, storage || '$') AND (n.nspname, c.relname) <> (src_home, t) AND w.reader NOT IN (SELECT reader FROM {schema}.views_on(dst)) LOOP
         PERFORM {schema}.follow(v.replace || {schema}.retarget(pg_get_viewdef(v.reader), src, storage, dst::text, quote_ident(dst_storage)),
           format('%s depends on %s and cannot follow to %s', v.reader, src, dst), 'change or drop it');
       END LOOP;
@@ -142,6 +142,11 @@ BEGIN
       RAISE EXCEPTION 'daybook: the rebuild would drop %, which Setup does not create: move it to another schema, or drop it', t;
     END IF;
     EXECUTE format('ALTER SCHEMA %1$I RENAME TO %3$I; ALTER SCHEMA %2$I RENAME TO %1$I; ALTER SCHEMA %3$I RENAME TO %2$I', live, shadow, live || '$tmp');
+    -- The schemas of confine_schema follow those that they read.
+    FOR v IN SELECT * FROM unnest(ARRAY[live, shadow, live || '$tmp'], ARRAY[live || '$tmp', live, shadow]) s(name, next) LOOP
+      CONTINUE WHEN to_regnamespace(quote_ident(v.name || '$')) IS NULL;
+      EXECUTE format('ALTER SCHEMA %I RENAME TO %I', v.name || '$', v.next || '$');
+    END LOOP;
   ELSIF op = 'publish' THEN
     FOREACH t IN ARRAY coalesce(tables, ARRAY[base]) LOOP
       PERFORM {schema}.publish_table(home, t, format(form, home, live, t)::regclass, base, ver);

@@ -27,10 +27,11 @@ BEGIN
   PERFORM {schema}.point_view(home, plain, format(
     'SELECT %1$s FROM %2$s WHERE {schema}.require_complete(%3$L, %4$s,
        EXISTS (SELECT FROM {schema}.projection_complete c WHERE c.consumer = %3$L AND c.version = %4$s))
-       AND {schema}.require_row_security(%2$L, %5$L, %6$L)',
+       AND {schema}.require_row_security(%2$L, %5$L, %6$L) %7$s',
     (SELECT string_agg(quote_ident(a.attname), ', ' ORDER BY v.attnum, a.attnum)
        FROM pg_attribute a LEFT JOIN pg_attribute v ON v.attrelid = former AND v.attname = a.attname
-      WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped), source, base, ver, home, plain));
+      WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped), source, base, ver, home, plain,
+    (SELECT 'AND ' || {schema}.tenant_condition(source) FROM pg_policy WHERE polrelid = source AND polname = 'daybook_tenant')));
   -- Default privileges must not give a new view's other columns to a role that Setup has limited to some.
   FOR g IN SELECT {schema}.role_name(x.grantee) AS role, string_agg(quote_ident(a.attname), ', ') AS columns
              FROM pg_attribute a, aclexplode(a.attacl) x

@@ -1,6 +1,7 @@
--- Limits other roles to the rows of the tenant in the setting daybook.tenant. That policy is restrictive, so no other
--- policy can widen it. PostgreSQL also needs a permissive one: daybook_rows, which gives way to the application's own.
--- daybook_named limits the roles that serve all tenants too, while they name one. Only the owner can add it.
+-- Limits the roles that do not serve all tenants to the rows of the tenant in the setting daybook.tenant. That policy is
+-- restrictive, so no other policy can widen it. PostgreSQL also needs a permissive one: daybook_rows, which gives way to the
+-- application's own. If the caller owns rel, it also confines the SQL view, and removes the policies that did so before
+-- release 1.0. It takes no lock if there is nothing to do.
 CREATE OR REPLACE FUNCTION {schema}.restrict_to_tenant(rel regclass)
  RETURNS void
  LANGUAGE plpgsql
@@ -12,8 +13,7 @@ DECLARE
   exempt text := format('{schema}.serves_tenants(%L)', '{schema}.tenants');
   -- After a transaction that has set it, the setting is '' instead of NULL.
   named  text := $p$nullif(current_setting('daybook.tenant', true), '')$p$;
-  -- A handler sees the same rows as in a rebuild, whatever tenant the session of its caller names.
-  handles text := $p$(current_setting('daybook.handling', true) <> '') IS TRUE$p$;
+  v      record;
 BEGIN
   IF NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = rel AND polname = 'daybook_tenant') THEN
     EXECUTE format('CREATE POLICY daybook_tenant ON %s AS RESTRICTIVE USING (%s OR tenant::text = %s)', rel, exempt, named);
@@ -22,10 +22,23 @@ BEGIN
                       ALTER TABLE %1$s ENABLE ROW LEVEL SECURITY', rel, exempt);
     END IF;
   END IF;
-  IF pg_has_role(t.relowner, 'USAGE') AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = rel AND polname = 'daybook_named') THEN
-    EXECUTE format('CREATE POLICY daybook_named ON %1$s AS RESTRICTIVE USING (CASE
-      WHEN NOT %2$s OR {schema}.is_own_statement() THEN true
-      WHEN {schema}.may_ignore_tenant(%1$L) AND {schema}.has_unsafe_index(%1$L) THEN true
-      ELSE coalesce(tenant::text = %3$s, %3$s IS NULL) OR %4$s END)', rel, exempt, named, handles);
+  IF NOT pg_has_role(t.relowner, 'USAGE') THEN RETURN; END IF;
+  IF EXISTS (SELECT FROM {schema}.views_on(rel) w WHERE NOT {schema}.is_confined(w.reader)) THEN
+    FOR v IN SELECT s.*, w.replace, n.nspname, c.relname
+               FROM {schema}.sql_views() s JOIN {schema}.views_on(rel) w USING (reader)
+               JOIN pg_class c ON c.oid = s.reader JOIN pg_namespace n ON n.oid = c.relnamespace
+              WHERE s.source = rel AND NOT {schema}.is_confined(s.reader) AND pg_has_role(c.relowner, 'USAGE') LOOP
+      IF {schema}.is_generated(v.reader, rel, rel) THEN
+        PERFORM {schema}.publish_table(v.nspname, v.relname, rel, v.consumer, v.version);
+      ELSIF {schema}.tenant_condition(v.reader) IS NOT NULL THEN  -- it was rewritten by hand, and keeps its query
+        EXECUTE format('%s SELECT * FROM (%s) own WHERE %s', v.replace, rtrim(pg_get_viewdef(v.reader), ';'), {schema}.tenant_condition(rel));
+      END IF;
+    END LOOP;
   END IF;
+  FOR v IN SELECT polname FROM pg_policy WHERE polrelid = rel AND polname IN ('daybook_named', 'daybook_handlers', 'daybook_owner') LOOP
+    EXECUTE format('DROP POLICY %I ON %s', v.polname, rel);
+    IF v.polname = 'daybook_owner' THEN  -- it records that the application has not forced the policies itself
+      EXECUTE format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', rel);
+    END IF;
+  END LOOP;
 END $function$;

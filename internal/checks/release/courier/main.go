@@ -37,6 +37,7 @@ func main() {
 	flag.IntVar(&cfg.Commands.Workers, "workers", 0, "Config.Commands.Workers")
 	flag.Parse()
 	cfg.Tenants = true
+	cfg.Accept = append(cfg.Accept, "tenant-sql-converted")
 	cfg.MaxConns = 6
 	cfg.Commands.Timeout = time.Hour // the test ends the calls that hang
 	cfg.Commands.RetryFor = time.Hour

@@ -51,6 +51,7 @@ func main() {
 	defer west.Close()
 	f := &fleet{subcommand: os.Args[1], east: east, rentals: map[*daybook.App]*aggregate.Repository[int, any]{}}
 	cfg := daybook.Config{Lease: 2 * time.Second, MaxConns: 8, Accept: []string{"deletion-unchecked:saga-pickup"}}
+	cfg.Accept = append(cfg.Accept, "tenant-sql-converted")
 	f.shards = daybook.NewShards(map[string]*pgxpool.Pool{"east": east, "west": west}, cfg, f.register)
 	defer f.shards.Close()
 	check(f.shards.Migrate(ctx))

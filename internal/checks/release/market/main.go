@@ -38,6 +38,7 @@ func main() {
 	cfg.MaxConns = 6
 	cfg.Commands.RetryFor = time.Hour
 	cfg.Projections = projection.Config{Attempts: 1, MaxParked: 4, Classify: classify}
+	cfg.Accept = append(cfg.Accept, "tenant-sql-converted")
 	if *ahead > 0 {
 		cfg.Sagas.Clock = func() time.Time { return time.Now().Add(*ahead) }
 	}

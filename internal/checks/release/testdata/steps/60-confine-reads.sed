@@ -1,0 +1,2 @@
+# Changelog: Delete `ConfineReads` from your `Config`
+s/\bConfineReads: true(, )?//
