@@ -100,9 +100,6 @@ func TestEveryFindingHasOneClass(t *testing.T) {
 			t.Errorf("%s: give the reason", row[0])
 		}
 	}
-	for _, row := range findingRows(t, "Awaiting their cure") {
-		add(row[1])
-	}
 	for _, code := range documentedCodes(t) {
 		if classes[code] != 1 {
 			t.Errorf("%s has %d classes in %s, want one", code, classes[code], findingsPage)
