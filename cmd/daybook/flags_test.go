@@ -33,7 +33,7 @@ func TestEveryRepeatedFlagIsRefused(t *testing.T) {
 			livetest.Check(t, err)
 			livetest.Check(t, fresh.ParseFlags([]string{"--" + f.Name + "=" + value, "--" + f.Name + "=" + value}))
 			err = rejectConflicts(fresh)
-			isList := f.Name == "shard-url" || slices.Contains(lists, path+" --"+f.Name)
+			isList := f.Name == "shard-url" || f.Name == "accept" || slices.Contains(lists, path+" --"+f.Name)
 			if refused := strings.Contains(fmt.Sprint(err), "--"+f.Name+" is given more than once"); refused == isList {
 				t.Errorf("%s --%s twice: got %v", path, f.Name, err)
 			}

@@ -92,6 +92,7 @@ type input struct {
 	installs   bool                  // onMigrate and onRehearsal: the installation follows, and repairs some faults
 	refused    bool                  // a check has refused the release, which must not be reported again as a finding
 	names      *comparedNames        // onMigrate and onStart: filled by the check of stored data, unless its statements fail
+	rehearses  bool                  // onRehearsal: a replay of every row follows
 	hasTenants bool                  // onRehearsal: the store has tenants
 	workers    *service.Pool         // onAudit: the pool of which Target.Pool is a part
 

@@ -100,6 +100,7 @@ type Verdict struct {
 // Rehearse runs the checks of Migrate and of a start. It records nothing. hasTenants is set if the store has tenants.
 func (c *Checker) Rehearse(ctx context.Context, pool *pgxpool.Pool, hasTenants bool) (verdict Verdict, _ error) {
 	in := c.input(Target{Pool: pool})
+	in.rehearses = true
 	in.hasTenants = hasTenants
 	in.installs = true
 	in.names = new(comparedNames)

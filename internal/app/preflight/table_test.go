@@ -90,7 +90,7 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	want(c.Start(ctx, f.Pool, nil), "installed", "stored data at start", "declared keys", "meanings of sagas", "declarations of projections", "list start", "list queue", "record")
 	want(c.Rerun(ctx, f.Pool), "imported data")
 	_, err = c.Rehearse(ctx, f.Pool, false)
-	want(err, "stored data", "saga installation", "projection shapes", "compatible versions", "mirrors", "merged keys", "meanings of sagas", "remainders of erasures", "declarations of projections", "SQL of tenants", "new tags", "tenancy to rehearse", "source of keys",
+	want(err, "stored data", "saga installation", "projection shapes", "compatible versions", "code of views", "mirrors", "merged keys", "meanings of sagas", "remainders of erasures", "declarations of projections", "SQL of tenants", "new tags", "tenancy to rehearse", "source of keys",
 		"list start", "list queue")
 	_, err = c.Findings(ctx, f.Target)
 	want(err, "list start", "list queue", "list audit", "list broker", "list unlisted")

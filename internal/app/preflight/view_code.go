@@ -67,6 +67,9 @@ func checkViewCode(ctx context.Context, in input, out *outcome) error {
 	var refused several
 	for i, verdict := range admitViews(ctx, in, subjects) {
 		s := subjects[i]
+		if in.rehearses && verdict.Difference != nil { // its replay reports that
+			continue
+		}
 		reason, err := explainOtherRows(ctx, in, s, verdict)
 		if err != nil {
 			return err

@@ -106,6 +106,7 @@ func newLoneShop(t *testing.T) *shop {
 	livetest.Check(t, privacy.AddLocalKey(string(keyset)))
 	s := &shop{T: t, ctx: ctx, pool: pgtest.New(t, pgtest.WithShortCaches()), log: &livetest.LogBuffer{}, index: &index{}}
 	s.cfg = daybook.Config{MaxConns: 8, Logger: s.log.Logger(), Privacy: privacy.Config{KMS: keyset}}
+	s.cfg.Accept = []string{"view-differs-from-replay:books"} // tests insert rows by SQL
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(s.log)
