@@ -127,7 +127,7 @@ func (l *batchLoop) isAlone(o *outline, extent []eventstore.RecordedEvent, e *ev
 	for i := range extent {
 		if own := &extent[i]; own.PartitionKey == e.PartitionKey {
 			times[own.RecordedAt.UnixMicro()] = true
-			_, inCommit := o.Commits.Around(own.Position.Ordinal())
+			_, inCommit := o.Joined.Around(own.Position.Ordinal())
 			joined = joined || inCommit
 		}
 	}

@@ -17,7 +17,7 @@ BEGIN
   events := events + earlier[1];
   bytes := bytes + earlier[2];
   IF events > 20000 OR bytes > 512 << 20 THEN
-    RAISE EXCEPTION 'daybook: the transaction is too large for a view to apply it whole' USING ERRCODE = 'DB014',
+    RAISE EXCEPTION 'daybook: the transaction is too large for a view to apply it whole' USING ERRCODE = 'DB015',
       DETAIL = format('%s events, %s bytes', events, bytes);
   END IF;
   RETURN set_config('daybook.admitted_{tag}', ARRAY[events, bytes]::text, true);

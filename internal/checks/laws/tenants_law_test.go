@@ -106,7 +106,7 @@ func TestNoReadReturnsAnotherTenant(t *testing.T) {
 }
 
 func (p tenantProgram) view(version int) projection.View[string, int64] {
-	return projection.View[string, int64]{Name: "wallets", Version: version, Inline: p.InlineView, Events: tenantEvents, Folds: []projection.Fold[string, int64]{
+	return projection.View[string, int64]{Name: "wallets", Version: version, CompatibleWith: version - 1, Inline: p.InlineView, Events: tenantEvents, Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(n int64, e projection.Event[tenantDeposit]) int64 { return n + e.Payload.Cents }),
 	}}
 }

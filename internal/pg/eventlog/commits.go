@@ -22,7 +22,7 @@ const (
 	// AdmitSQL is another such expression. It counts $1 events with $2 bytes, and fails with CodeTooLarge if a view could
 	// not apply the transaction whole.
 	AdmitSQL     = `{schema}.admit_events($1::bigint, $2::bigint)`
-	CodeTooLarge = "DB014"
+	CodeTooLarge = "DB015"
 	// NoteAppendSQL is an expression that follows such an append.
 	NoteAppendSQL = `{schema}.note_append()`
 

@@ -64,6 +64,8 @@ type Outline struct {
 	// Commits has the extents that grow because a caller's transaction has several appends. They contain those appends.
 	Commits Extents
 	Appends Extents
+	// Joined has the ranges of all transactions with several appends, also of those that lie within another's append.
+	Joined Extents
 }
 
 // NewOutline returns the outline of appends in log order. Each of commits reaches from the start of a transaction to the
@@ -75,8 +77,12 @@ func NewOutline(appends, commits []Extent) (o Outline) {
 	if len(commits) == 0 {
 		return o
 	}
+	byFirst := func(a, b Extent) int { return cmp.Compare(a.First, b.First) }
+	for _, e := range slices.SortedFunc(slices.Values(commits), byFirst) {
+		o.Joined.Add(e)
+	}
 	all := slices.Concat(commits, appends)
-	slices.SortStableFunc(all, func(a, b Extent) int { return cmp.Compare(a.First, b.First) })
+	slices.SortStableFunc(all, byFirst)
 	for _, e := range all {
 		o.Commits.Add(e)
 	}

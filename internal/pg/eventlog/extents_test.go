@@ -18,11 +18,16 @@ func TestOutline(t *testing.T) {
 		"a commit takes in the appends that cross it": {
 			appends: []Extent{span(1, 2), span(3, 5), span(7, 7), span(9, 10)},
 			commits: []Extent{span(4, 7)},
-			want:    Outline{Commits: Extents{span(3, 7)}, Appends: Extents{span(1, 2), span(3, 5), span(9, 10)}},
+			want:    Outline{Commits: Extents{span(3, 7)}, Appends: Extents{span(1, 2), span(3, 5), span(9, 10)}, Joined: Extents{span(4, 7)}},
 		},
 		"a commit begins at the end of another": {
 			commits: []Extent{span(3, 6), span(1, 3), span(7, 8)},
-			want:    Outline{Commits: Extents{span(1, 6), span(7, 8)}},
+			want:    Outline{Commits: Extents{span(1, 6), span(7, 8)}, Joined: Extents{span(1, 6), span(7, 8)}},
+		},
+		"a commit lies within another's append": {
+			appends: []Extent{span(1, 9), span(3, 4), span(5, 6)},
+			commits: []Extent{span(3, 6)},
+			want:    Outline{Commits: Extents{}, Appends: Extents{span(1, 9)}, Joined: Extents{span(3, 6)}},
 		},
 	} {
 		if got := NewOutline(c.appends, c.commits); !reflect.DeepEqual(got, c.want) {
