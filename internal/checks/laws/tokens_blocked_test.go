@@ -53,10 +53,10 @@ func tokenPartitionKey(id string) string {
 	return "post-" + id
 }
 
-func tokenOpenBlockedApp(t *testing.T, tenants bool) *tokenBlockedApp {
+func tokenOpenBlockedApp(t *testing.T, tenants bool, onFailure projection.OnFailure) *tokenBlockedApp {
 	pool := pgtest.New(t)
 	a := &tokenBlockedApp{pool: pool, App: daybook.New(pool, daybook.Config{
-		Tenants: tenants, Logger: slog.New(slog.DiscardHandler), Projections: projection.Config{Attempts: 1, MaxParked: 10_000},
+		Tenants: tenants, Logger: slog.New(slog.DiscardHandler), Projections: projection.Config{Attempts: 1, MaxParked: 10_000, OnFailure: onFailure},
 	})}
 	t.Cleanup(a.Close)
 	events := eventstore.NewCatalog(eventstore.TypeOf[tokenPosted]("posted"))
@@ -101,7 +101,7 @@ func tokenOpenBlockedApp(t *testing.T, tenants bool) *tokenBlockedApp {
 
 // A read of one row has all that the token covers, or fails. It fails only if an event that waits belongs to the row.
 func TestBlockedStreamFailsOnlyReadsOfItsRows(t *testing.T) {
-	apps := map[string]*tokenBlockedApp{"": tokenOpenBlockedApp(t, false), "acme": tokenOpenBlockedApp(t, true)}
+	apps := map[string]*tokenBlockedApp{"": tokenOpenBlockedApp(t, false, projection.KeepWhole), "acme": tokenOpenBlockedApp(t, true, projection.KeepWhole)}
 	groups := 0
 	check(t, 1000, func(rt *rapid.T) {
 		groups++
@@ -155,7 +155,7 @@ func TestBlockedStreamFailsOnlyReadsOfItsRows(t *testing.T) {
 
 func TestReadOfOneRowExcusesNoOtherRead(t *testing.T) {
 	t.Parallel()
-	a := tokenOpenBlockedApp(t, false)
+	a := tokenOpenBlockedApp(t, false, projection.KeepWhole)
 	_, err := a.Send(t.Context(), "prices", tokenPost{Event: tokenPosted{"prices", true}})
 	livetest.Check(t, err)
 	reply, err := a.Send(t.Context(), "order", tokenPost{[]string{"prices"}, tokenPosted{Row: "order"}})
@@ -194,7 +194,7 @@ func TestReadOfOneRowExcusesNoOtherRead(t *testing.T) {
 func TestTokenOfManyStreamsFitsAHeader(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	a, ctx := tokenOpenBlockedApp(t, false), t.Context()
+	a, ctx := tokenOpenBlockedApp(t, false, projection.Park), t.Context() // by default, the view waits before this commit
 	ids := make([]string, 1000)
 	for i := range ids {
 		ids[i] = fmt.Sprint(i)

@@ -70,7 +70,7 @@ func fold[E event](b book, e projection.Event[E]) book { return b.evolve(e.Paylo
 // books returns a version of the view. It leaves out the books whose title is hidden.
 func books(version int, hidden ...string) bookView {
 	return bookView{
-		Name: "books", Version: version, Events: events,
+		Name: "books", Version: version, CompatibleWith: version - 1, Events: events,
 		Folds: []projection.Fold[string, book]{projection.On(projection.ByStream, fold[Written]), projection.On(projection.ByStream, fold[Withdrawn])},
 		Gone:  func(b book) bool { return b.Editions == 0 || slices.Contains(hidden, b.Title) },
 	}
