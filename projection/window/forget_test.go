@@ -27,7 +27,7 @@ var loginEvents = eventstore.NewCatalog(eventstore.TypeOf[login]("login"))
 
 func loginsPerAddress(version int) *window.View[int] {
 	return window.New(window.Config[int]{
-		Name: "logins", Version: version, Events: loginEvents, Windows: window.Tumbling(10 * time.Second),
+		Name: "logins", Version: version, CompatibleWith: version - 1, Late: window.Freeze, Events: loginEvents, Windows: window.Tumbling(10 * time.Second),
 		Folds: []window.Fold[int]{window.On(
 			func(e projection.Event[login]) (string, time.Time) {
 				return e.Payload.Email, time.Unix(e.Payload.Second, 0)
