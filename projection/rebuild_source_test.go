@@ -172,7 +172,9 @@ func TestThrottleCanBeLiftedDuringARebuild(t *testing.T) {
 	t.Parallel()
 	view := counts("throttled")
 	w := newFixture(t, view)
-	w.append("a", slices.Repeat([]any{added{1}}, 1000)...)
+	for range 1000 { // no throttle splits a commit
+		w.append("a", added{1})
+	}
 	view.Version = 2
 	w.install(view)
 	w.exec("UPDATE daybook.projection_versions SET throttle = 5") // at this rate the rebuild would outlast the test's timeouts
@@ -222,7 +224,7 @@ func TestSuccessorAppliesParkedEventsLive(t *testing.T) {
 	w.install(v2)
 	w.start(w.runner(Config{OnFailure: Stop, Attempts: 1}, v2))
 	livetest.Until(t, w.pool, "all events are applied", "SELECT count(*) = 4 FROM readmodels.replay_log")
-	if live := queryValue[[]int64](w, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE NOT replayed"); !slices.Equal(live, []int64{2, 3}) {
-		t.Errorf("ran %v live, want [2 3]", live)
+	if live := queryValue[[]int64](w, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE NOT replayed"); !slices.Equal(live, []int64{1, 2, 3}) {
+		t.Errorf("ran %v live, want the parked commit [1 2 3]", live)
 	}
 }

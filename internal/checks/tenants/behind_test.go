@@ -93,9 +93,9 @@ func TestPoisonKeysStopOnlyTheirTenant(t *testing.T) {
 	t.Parallel()
 	f := newBehindFixture(t)
 	app, stop, _, globex := fillWithPoison(t, f, f.journal(1, 1))
-	livetest.Eventually(t, "92 events wait behind half of MaxParked", func() bool {
+	livetest.Eventually(t, "96 events wait behind half of MaxParked", func() bool {
 		got := f.backlogs(t)
-		return len(got) == 1 && got[0].BlockedKeys == 4 && got[0].Events == 92
+		return len(got) == 1 && got[0].BlockedKeys == 4 && got[0].Events == 96
 	}, func() string { return fmt.Sprintf("%+v", f.backlogs(t)) })
 	enter(globex, t, app, behindEntry{Poison: true}, 1, 1)
 	livetest.Eventually(t, "the neighbour's other keys go on", f.waitFor(globex, t, enter(globex, t, app, behindEntry{}, 1, 1), f.journal(1, 1)))

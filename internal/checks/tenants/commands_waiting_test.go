@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -106,7 +105,7 @@ func TestOperationsSeeCommandsThatLeftTheOutbox(t *testing.T) {
 		livetest.Exec(t, a.pool, `UPDATE daybook.queued_commands SET data = $2 WHERE id = $1`, a.mails["cyd"], untagged)
 		_, err = erasures.Forget(ctx, erasure.Request{Tenant: "acme", Subject: "ann", Actor: "ops", Reason: "test"})
 		livetest.Check(t, err)
-		for user, want := range map[string]string{"ann": privacy.ErasedFor("ann"), "bob": "bob@example.com"} {
+		for user, want := range map[string]string{"ann": "[erased]", "bob": "bob@example.com"} {
 			if op, err := a.Queue().Operation(a.acme, "s", a.mails[user]); err != nil || !strings.Contains(op.Reason, want) {
 				t.Errorf("the command for %s has the error %q, %v, want %q", user, op.Reason, err, want)
 			}

@@ -204,6 +204,7 @@ func TestTablesAndKeysNeedTheTenant(t *testing.T) {
 	idle := func(context.Context, pgx.Tx, projection.Event[meterRead]) error { return nil }
 	undeclared := tableProjection("undeclared", "tenant text", idle)
 	undeclared.Tables = nil
+	undeclared.ForeignTables = true
 	for want, p := range map[string]projection.Projection{
 		"the table plain":         tableProjection("plain", "n int", idle),
 		"the key keyed_pkey":      tableProjection("keyed", "tenant text, n int PRIMARY KEY", idle),

@@ -25,7 +25,7 @@ func (c *Cluster) FinishDeletion(ctx context.Context, tenant, home string) (unch
 		}
 		if err != nil {
 			unchecked = append(unchecked, finding.Finding{
-				Code: "deletion-unchecked", Subject: "shard/" + shard, Guess: true, Suspicion: true,
+				Code: "deletion-unchecked", Subject: "shard/" + shard,
 				Cause:  fmt.Sprintf("an inbox of shard %q may still have dead letters of the tenant (%s)", shard, strings.Join(strings.Fields(err.Error()), " ")),
 				Remedy: "wait for its workers, or repeat the deletion",
 			})

@@ -22,6 +22,7 @@ type gap struct {
 	Backlog            bool
 }
 
+// findGaps counts for a shadow the keys that the active version is draining, because that may pass a discarded event.
 func findGaps(ctx context.Context, db pgsql.DB, active, next Build) ([]gap, error) {
 	applied, err := registry.Progress(ctx, db, active.Ref) // empty for an inline build, which has applied every event
 	if err != nil {
@@ -36,11 +37,11 @@ SELECT p.sequence, coalesce(l.type, ''), coalesce(l.error, ''), p.first_position
    AND p.first_position <= coalesce((SELECT max(x) FROM unnest(($4::bigint[])[p.partition + 1 : coalesce(p.last_partition, p.partition) + 1]) x), p.first_position)
    AND NOT EXISTS (SELECT FROM {schema}.parked a
                     WHERE a.consumer = $1 AND a.version = $3 AND a.topic = p.topic AND a.sequence = p.sequence AND a.first_position <= p.first_position
-                      AND NOT `+parking.IsBacklogSQL("a")+`)
+                      AND NOT `+parking.IsBacklogSQL("a")+` AND NOT ($5 AND a.state = 'draining'))
    AND NOT EXISTS (SELECT FROM (`+parking.BacklogsSQL+`) a
                     WHERE a.consumer = $1 AND a.version = $3 AND a.tenant = {schema}.tenant_of(p.sequence) AND a.first_position <= p.first_position
                       AND a.partition <= p.partition AND a.last_partition >= coalesce(p.last_partition, p.partition))
- ORDER BY p.first_position LIMIT 1000`, next.Store), next.Name, next.Version, active.Version, applied)
+ ORDER BY p.first_position LIMIT 1000`, next.Store), next.Name, next.Version, active.Version, applied, next.IsShadow())
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[gap])
 }
 
