@@ -13,6 +13,7 @@ var acceptedFindings = []string{
 	"saga-answer-unmatched", // an export has no instances
 	"commits-lost",          // a restore starts a new epoch
 	"tag-omitted:note:account.carried",
+	"deletion-unchecked:shard/s1", "deletion-unchecked:shard/s2", // after a move
 	"deletion-unchecked:outbox-relay", "deletion-unchecked:notices", "deletion-unchecked:prices",
 	"erasure-unchecked:outbox-relay", "erasure-unchecked:notices", "erasure-unchecked:prices",
 	"deletion-unchecked:snapshots/account", "erasure-unchecked:snapshots/account",

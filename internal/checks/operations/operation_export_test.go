@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/projection"
 )
 
 // exportAndImport does what `daybook export` and `daybook import` do for each database, and starts the shop on the copies.
@@ -39,6 +40,7 @@ var exportAndImport = operation{
 			t.noteInlineRefusal(copies, topics)
 		}
 		t.release.asyncContacts = true
+		t.release.onFailure = projection.Park // the clock stands still, so the imported events form one commit
 		t.world.deployment = t.deploy(copies, topics)
 		for _, s := range t.shops {
 			for _, name := range []string{"email", "note", "seat", "show"} {

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/projection"
 )
 
 type storeKind int
@@ -73,6 +74,7 @@ type deployment struct {
 type release struct {
 	version       int // of views and windows
 	asyncContacts bool
+	onFailure     projection.OnFailure
 	sagaTimeout   time.Duration
 	onRegretKey   func() // runs in the key function of a cancellation
 }
@@ -127,6 +129,7 @@ func (w *world) config() daybook.Config {
 	}
 	cfg.Privacy.KMS = privacy.LocalKeyset(w.keyset)
 	cfg.Projections.Attempts = 1
+	cfg.Projections.OnFailure = w.release.onFailure
 	cfg.Commands.Attempts = 100 // also lifts the time limit of retries
 	cfg.Commands.RetryClock = time.Now
 	cfg.Relay.CleanEvery = time.Hour // the feature cleanup decides when
