@@ -334,9 +334,11 @@ func TestTenantDeletionReachesWhatHandlersReadForAnotherTenant(t *testing.T) {
 			return address, err
 		}
 	}
-	app.Project(copyingLog("read_tenant", true, ofAcme(readThrough(func(ctx context.Context, _ pgx.Tx, _ eventstore.StreamID) (storedEvents, error) {
+	log := copyingLog("read_tenant", true, ofAcme(readThrough(func(ctx context.Context, _ pgx.Tx, _ eventstore.StreamID) (storedEvents, error) {
 		return app.Store().ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), nil
-	}))))
+	})))
+	log.Global = true
+	app.Project(log)
 	fx.start(app)
 	ctx := fx.longContext()
 	_, err := app.Send(apptest.AddTenant(t, app.App, "acme"), "of-ann", Enrol{"ann", emailOf("ann")})

@@ -193,7 +193,7 @@ func TestRehearseChanges(t *testing.T) {
 				return tillRung{}, errors.New("too large")
 			}
 			return tillRung(e), nil
-		}), "view-fails:takings", "aggregate-unreadable:till")
+		}), "start-refused", "view-fails:takings", "aggregate-unreadable:till")
 		wantPart(t, report, "aggregate till", 12, largeTills...)
 	})
 	t.Run("saga", func(t *testing.T) {

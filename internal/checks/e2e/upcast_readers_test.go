@@ -170,7 +170,7 @@ func TestASplitFailsAndIsRedrivenAsAWhole(t *testing.T) {
 	livetest.Exec(t, app.Pool, "ALTER TABLE lines ADD CONSTRAINT no_tips CHECK (line NOT LIKE '%tipped%')")
 	appendTab(t, app.Store(), "1", encodeTab(t, oldTabEvents, billed{[]int{1}}, billed{[]int{2, 3}}, chargedV1{4}))
 	livetest.Until(t, app.Pool, "the second bill is parked", "SELECT count(*) = 1 FROM daybook.letters WHERE state = 'parked'")
-	wantTab(t, "the handlers", tab{livetest.QueryValue[string](t, app.Pool, selectTabLines, "handlers", "1")}, tabOf(charged{1}))
+	wantTab(t, "the handlers", tab{livetest.QueryValue[string](t, app.Pool, selectTabLines, "handlers", "1")}, tab{}) // its commit waits with it
 
 	livetest.Exec(t, app.Pool, "ALTER TABLE lines DROP CONSTRAINT no_tips")
 	letters, err := deadletter.New(app.Pool, deadletter.Config{})
