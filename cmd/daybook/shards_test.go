@@ -195,11 +195,11 @@ func TestCommandsOnShards(t *testing.T) {
 {"tenant":"acme0","delete_tenant":true,"actor":"a","reason":"r"}
 {"tenant":"bolt","subject":"c1","actor":"a","reason":"r"}`), 0o600))
 	importOn := "erasure import " + filepath.ToSlash(list) + " --wait --shard "
-	want(importOn+"s2", 1, `"acme0" (unknown)`, "(1 new)", "`daybook tenant list`", "`daybook --shard s2 erasure list`")
+	want(importOn+"s2", exitRefused, `"acme0" (unknown)`, "(1 new)", "`daybook tenant list`", "`daybook --shard s2 erasure list`")
 	letters.exec(`SELECT set_config('daybook.placed', 'acme0', true); INSERT INTO daybook.tenants (name, state, secret) VALUES ('acme0', 'arriving', '')`)
 	for _, state := range []string{"arriving", "draining", "leaving", "left"} {
 		livetest.Exec(t, p2, `UPDATE daybook.tenants SET state = $1 WHERE name = 'acme0'`, state)
-		want(importOn+"s2", 1, `"acme0" (`+state+")", "(0 new)")
+		want(importOn+"s2", exitRefused, `"acme0" (`+state+")", "(0 new)")
 	}
 	want("erasure list --shard s2", 0, "bolt/c1", "!acme0")
 	want(importOn+"s1", 1, `"bolt" (unknown)`, "(3 new)")

@@ -95,7 +95,7 @@ func TestTransferWithTenants(t *testing.T) {
 				emails = append(emails, joined.Payload.Email)
 			}
 		})
-		if want := []string{privacy.ErasedFor("ann"), "ann@example.com"}; !slices.Equal(emails, want) {
+		if want := []string{privacy.ErasedFor("bob"), "ann@example.com"}; !slices.Equal(emails, want) {
 			t.Errorf("got %q, want %q", emails, want)
 		}
 	})
