@@ -54,17 +54,22 @@ func newStateCopier(state stateType) (*stateCopier, error) {
 
 // stateCopy is an immutable copy of a state. It is safe for concurrent use.
 type stateCopy struct {
-	copier *stateCopier
-	plain  stateBox // never handed out, because a fold would change it
-	frozen *roundtrip.Frozen
-	data   []byte
-	tail   *tail // the events after frozen or data, or nil
+	copier      *stateCopier
+	plain       stateBox // never handed out, because a fold would change it
+	stringBytes int      // of plain
+	frozen      *roundtrip.Frozen
+	data        []byte
+	tail        *tail // the events after frozen or data, or nil
 }
 
 // copy returns a copy of state. It fails if the copy would not be exact.
 func (c *stateCopier) copy(state stateBox) (stateCopy, error) {
 	if c.plain {
-		return stateCopy{copier: c, plain: c.state.clone(state)}, nil
+		copied := stateCopy{copier: c, plain: c.state.clone(state)}
+		if c.hasStrings {
+			copied.stringBytes = roundtrip.CompactStrings(reflect.ValueOf(copied.plain.pointer).Elem())
+		}
+		return copied, nil
 	}
 	if c.freezer == nil {
 		return c.encode(state)
@@ -124,10 +129,7 @@ func (c stateCopy) size() int {
 		n += c.tail.bytes
 	}
 	if c.plain.pointer != nil {
-		n += int(c.copier.state.goType.Size())
-		if c.copier.hasStrings {
-			n += stringBytes(reflect.ValueOf(c.plain.pointer).Elem())
-		}
+		n += int(c.copier.state.goType.Size()) + c.stringBytes
 	}
 	return n
 }
@@ -166,24 +168,4 @@ func inspectType(t reflect.Type) (hasStrings, plain bool) {
 	default:
 		return false, true
 	}
-}
-
-// stringBytes returns the total length of the strings in a plain value.
-func stringBytes(v reflect.Value) (n int) {
-	switch v.Kind() {
-	case reflect.String:
-		return v.Len()
-	case reflect.Array:
-		for i := range v.Len() {
-			n += stringBytes(v.Index(i))
-		}
-	case reflect.Struct:
-		if v.Type() == timeType {
-			return 0
-		}
-		for i := range v.NumField() {
-			n += stringBytes(v.Field(i))
-		}
-	}
-	return n
 }

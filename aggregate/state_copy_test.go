@@ -4,11 +4,14 @@ import (
 	"maps"
 	"math/big"
 	"reflect"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+	"unsafe"
+	"weak"
 
 	"github.com/google/uuid"
 
@@ -223,6 +226,34 @@ func TestStateCopySizeIncludesReferencedData(t *testing.T) {
 	k, err := v.copy(stateBox{&map[string]string{"a": long}})
 	if err != nil || k.size() < 10_000 || k.size() > 25_000 {
 		t.Errorf("got size %d, %v, want 10,000 to 25,000", k.size(), err)
+	}
+}
+
+func TestStateCopyKeepsNoTextThatAStringWasCutFrom(t *testing.T) {
+	t.Parallel()
+	checkCutText(t, func(cut string) plainState { return plainState{Name: cut, notes: cut} })
+	checkCutText(t, func(cut string) map[string][]string { return map[string][]string{cut: {"", cut}} })
+}
+
+func checkCutText[S any](t *testing.T, stateWith func(cut string) S) {
+	t.Helper()
+	c, err := newStateCopier(stateTypeFor[S]())
+	if err != nil {
+		t.Fatal(err)
+	}
+	long := strings.Repeat("xy", 20_000)
+	text := weak.Make(unsafe.StringData(long))
+	k, err := c.copy(stateBox{new(stateWith(long[:80]))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	runtime.GC()
+	if text.Value() != nil {
+		t.Errorf("the copy of a %s keeps the whole text in memory", c.state.goType)
+	}
+	got, err := k.restore()
+	if want := stateWith(strings.Repeat("xy", 40)); err != nil || !reflect.DeepEqual(unbox[S](got), want) {
+		t.Errorf("restored %+v, %v, want %+v", unbox[S](got), err, want)
 	}
 }
 

@@ -28,6 +28,7 @@ func (z *Frozen) Size() int { return z.size }
 
 func (z *Frozen) measure(leaves []*node) {
 	z.size = int(unsafe.Sizeof(*z)) + 8*cap(z.counts)
+	z.size += CompactStrings(z.columns...)
 	zones := map[*time.Location]bool{}
 	for i, n := range leaves {
 		column := z.columns[i]
@@ -38,11 +39,9 @@ func (z *Frozen) measure(leaves []*node) {
 	}
 }
 
-// indirectBytes estimates the memory that leaves refer to. zones has the time zones that are already counted.
+// indirectBytes estimates the memory that leaves refer to, except strings. zones has the time zones that are already counted.
 func indirectBytes(v reflect.Value, zones map[*time.Location]bool) (n int) {
 	switch v.Kind() {
-	case reflect.String:
-		return (v.Len() + 7) &^ 7
 	case reflect.Slice, reflect.Array:
 		for i := range v.Len() {
 			n += indirectBytes(v.Index(i), zones)
