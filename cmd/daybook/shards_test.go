@@ -202,7 +202,7 @@ func TestCommandsOnShards(t *testing.T) {
 		want(importOn+"s2", exitRefused, `"acme0" (`+state+")", "(0 new)")
 	}
 	want("erasure list --shard s2", 0, "bolt/c1", "!acme0")
-	want(importOn+"s1", 1, `"bolt" (unknown)`, "(3 new)")
+	want(importOn+"s1", exitRefused, `"bolt" (unknown)`, "(3 new)")
 }
 
 func firstConsolePage(t *testing.T, flags string) string {
