@@ -102,7 +102,7 @@ func (c *Console) errorPage(r *request, err error) page {
 		c.logger.Error("console: request failed", "page", r.name, "error", err)
 	}
 	if f.status == http.StatusInternalServerError && !r.user.Payloads { // an unknown error can quote what the page has read
-		f.Cause = errors.New(hiddenError)
+		f.Cause = errors.New(strings.TrimSuffix(hiddenError, "."))
 	}
 	return page{Template: "failure", Title: f.Title, Data: f, Static: f.status != http.StatusServiceUnavailable, status: f.status}
 }
