@@ -49,11 +49,11 @@ const (
 	// KeepWhole is BlockKey, except that a worker which keeps to Spec.WholeAppends applies no part of a commit. It blocks
 	// the key from the start of the commit. If the commit has other keys too, the worker or the tenant waits before it.
 	KeepWhole OnFailure = iota
-	// BlockKey blocks the event's partition key and retries the event later. Other keys continue.
-	BlockKey
 	// StopConsumer retries the event with backoff while all other events wait. When its attempts are used up, the consumer
 	// stops before the event.
 	StopConsumer
+	// BlockKey blocks the event's partition key and retries the event later. Other keys continue.
+	BlockKey
 )
 
 // The points that are passed to Config.Probe, besides [lease.ProbeTaken].
@@ -71,7 +71,7 @@ func (c Config) Validate() error {
 	var f service.ConfigErrors
 	f.Add(c.leaseConfig().Validate())
 	service.NonNegative(&f, "Config.Timeout", c.Timeout, DefaultTimeout)
-	f.Require(c.OnFailure <= StopConsumer, "Config.OnFailure: %d: must be KeepWhole, Park or Stop", c.OnFailure)
+	f.Require(c.OnFailure <= BlockKey, "Config.OnFailure: %d: must be KeepWhole, Park or Stop", c.OnFailure)
 	return f.Err()
 }
 
