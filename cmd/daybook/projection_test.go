@@ -166,6 +166,7 @@ func TestProjectionVerifyRepairAndRebuild(t *testing.T) {
 	w.deploy(1)
 	livetest.Exec(t, w.pool, "UPDATE readmodels.tills_v1 SET value = 21; INSERT INTO readmodels.tills_v1 VALUES (E'\\x1b[2J', 1)")
 	w.run("projection verify tills -o json", exitDifferent, `"different": 2`)
+	w.run("status", 0, "tills v1 has 2 wrong rows")
 	if out := w.run("projection verify tills --repair a", exitDifferent, "1 difference in 2 rows at position 20"); strings.Contains(out, "\x1b") {
 		t.Errorf("a key reached the terminal unescaped: %q", out)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -39,7 +40,8 @@ type Difference struct {
 // snapshot of its rows. Events that are blocked or discarded are left out. Differences are not an error.
 //
 // Verify calls progress, unless that is nil, several times a second. It fails after 30 seconds without a worker.
-// Cancelling ctx cancels the verification. It is recorded in the history only if [Projections.As] has set a reason.
+// Cancelling ctx cancels the verification. It is recorded in the history if [Projections.As] has set a reason, or if it
+// finds differences or ends the status's warning about earlier ones.
 //
 // The worker holds one connection and about 64 MiB of rows; it reads the log several times for a larger view. Events
 // are folded in log order, so folds that depend on the order across partition keys can show differences.
@@ -110,21 +112,25 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 			return err
 		}
 		p.refresh(ctx, builds)
-		var db versions.Beginner = p.pool
-		if key != nil || p.reason != "" {
-			db = p.recording(verb, name, b.Version)
-		}
+		history, recorded := p.recording(verb, name, b.Version), key != nil || p.reason != ""
 		var request viewcheck.Request
-		err = pgsql.Transact(ctx, db, pgsql.MaintenanceTx(), func(tx pgx.Tx) (err error) {
-			request, err = viewcheck.Submit(ctx, tx, b.Ref, key)
-			return err
+		err = pgsql.Transact(ctx, p.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) (err error) {
+			if request, err = viewcheck.Submit(ctx, tx, b.Ref, key); err != nil || !recorded {
+				return err
+			}
+			return history.insert(ctx, tx, request.ID())
 		})
-		defer request.Withdraw(ctx, p.pool)
+		var keep bool
+		defer func() {
+			if !keep {
+				request.Withdraw(ctx, p.pool)
+			}
+		}()
 		if err != nil {
 			return err
 		}
 		began := time.Now()
-		return poll(ctx, b, func() (done, hasWorker bool, err error) {
+		err = poll(ctx, b, func() (done, hasWorker bool, err error) {
 			state, err := request.State(ctx, p.pool)
 			if state.Error != "" {
 				err = errors.New(state.Error)
@@ -138,6 +144,22 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 			report = state.Report
 			return report != nil, state.Attended, err
 		})
+		if err != nil || key != nil {
+			return err
+		}
+		if keep, err = p.concernsStatus(ctx, name, report); !keep || recorded {
+			return err
+		}
+		return pgsql.Transact(ctx, p.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error { return history.insert(ctx, tx, request.ID()) })
 	})
 	return report, err
+}
+
+// concernsStatus reports whether a verification raises or ends the warning about wrong rows.
+func (p *Projections) concernsStatus(ctx context.Context, name string, found *viewcheck.Report) (bool, error) {
+	if found.Different > 0 {
+		return true, nil
+	}
+	differing, err := viewcheck.ListDiffering(ctx, p.pool, p.schema)
+	return slices.ContainsFunc(differing, func(d viewcheck.Differing) bool { return d.Consumer == name }), err
 }
