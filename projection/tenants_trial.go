@@ -39,7 +39,7 @@ func CheckTenants(ctx context.Context, pool *pgxpool.Pool, p Definition, trial b
 		return err
 	}
 	if err = d.requireTables(); err == nil {
-		err = versions.RequireTenantColumns(ctx, pool, d.declared().Storage())
+		err = versions.RequireConfinable(ctx, pool, d.declared().Storage())
 	}
 	if err == nil && trial {
 		err = d.tryConfined(ctx, pool)
@@ -75,7 +75,7 @@ func (d *definition) tryConfined(ctx context.Context, pool *pgxpool.Pool) error 
 		if handlertx.CreateSchema(ctx, tx, d.ref.Store, confined.schema, d.tables, d.setup) != nil {
 			return ctx.Err() // the installation or the rebuild reports a Setup that fails
 		}
-		if err := versions.RequireTenantColumns(ctx, tx, confined.schema); err != nil {
+		if err := versions.RequireConfinable(ctx, tx, confined.schema); err != nil {
 			return err
 		}
 		var views string

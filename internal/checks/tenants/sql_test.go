@@ -212,6 +212,9 @@ func TestTablesAndKeysNeedTheTenant(t *testing.T) {
 		"the key apart_during_":   tableProjection("apart", "tenant text, during int4range, EXCLUDE USING gist (during WITH &&)", idle),
 		"the table unlisted":      tableProjection("listed", "tenant text); CREATE TABLE unlisted (n int", idle),
 		"field Tables: is empty,": undeclared,
+		"the function total is":   tableProjection("bound", "tenant text); CREATE FUNCTION total() RETURNS bigint RETURN (SELECT count(*) FROM bound", idle),
+		"the function fixed is": tableProjection("pathed", "tenant text); CREATE FUNCTION fixed() RETURNS bigint LANGUAGE sql "+
+			"SET search_path FROM CURRENT AS 'SELECT count(*) FROM pathed'; SELECT (1", idle),
 	} {
 		pool := newDatabase(t)
 		apptest.WantError(t, confinedApp(t, pool, p).Migrate(t.Context()), want, "Global: true")
@@ -220,6 +223,47 @@ func TestTablesAndKeysNeedTheTenant(t *testing.T) {
 	}
 	serial := tableProjection("numbered", "tenant text, id serial PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY UNIQUE, k text, UNIQUE (k, tenant)", idle)
 	livetest.Check(t, confinedApp(t, newDatabase(t), serial).Migrate(t.Context()))
+}
+
+func TestViewsOfSetupShowOneTenant(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const objects = `tenant text, n int, total bigint);
+CREATE VIEW large AS SELECT * FROM readings WHERE n > 5;
+CREATE VIEW total AS SELECT sum(r.n) AS n FROM readings r;
+CREATE VIEW doubled AS SELECT 2 * n AS n FROM total;
+CREATE FUNCTION so_far() RETURNS bigint RETURN (SELECT n FROM total`
+	readings := tableProjection("readings", objects, func(ctx context.Context, tx pgx.Tx, e projection.Event[meterRead]) error {
+		_, err := tx.Exec(ctx, "INSERT INTO readings VALUES ($1, $2, coalesce(so_far(), 0))", e.Metadata.Tenant, e.Payload.N)
+		return err
+	})
+	readings.Tables = append(readings.Tables, "large", "total")
+	pool := ownerRole(t, newDatabase(t))
+	app := confinedApp(t, pool, readings)
+	livetest.Check(t, app.Migrate(t.Context()))
+	_, globex, _ := startTwoTenants(t, app)
+	check := func() {
+		t.Helper()
+		for sql, want := range map[string][2]int{
+			"SELECT sum(n) FROM readmodels.large":        {7, 507},
+			"SELECT n FROM readmodels.total":             {7, 507},
+			"SELECT n FROM readings_v1.doubled":          {14, 1014},
+			"SELECT sum(total) FROM readmodels.readings": {0, 0},
+		} {
+			wantNumber(t, globex, app.SQL(pool), sql, want[0])
+			wantNumber(t, daybook.AllTenants(globex), app.SQL(pool), sql, want[1])
+			wantNoTenant(t, pool, sql)
+		}
+	}
+	check()
+	livetest.Check(t, app.Migrate(t.Context()))
+	rebuildProjection(t, pool, "readings")
+	check()
+	wantFindings(t, app)
+	livetest.Check(t, app.Tenants().Suspend(t.Context(), "acme", "test", "test"))
+	_, err := app.Tenants().Delete(t.Context(), "acme", "test", "test")
+	livetest.Check(t, err)
+	wantNumber(t, daybook.AllTenants(globex), app.SQL(pool), "SELECT n FROM readmodels.total", 7)
 }
 
 // The handler is inline, so that its results and its error are those of the command.

@@ -24,20 +24,34 @@ SELECT array_agg(coalesce('the key ' || (SELECT relname FROM pg_class WHERE oid 
  WHERE c.relnamespace = to_regnamespace(quote_ident($1)) AND c.relkind IN ('r', 'p', 'f', 'm') AND NOT c.relispartition
    AND (a.attnum IS NULL OR i.indexrelid IS NOT NULL)`
 
-// RequireTenantColumns refuses the tables and keys of a handler projection's schema in which tenants would share rows.
-func RequireTenantColumns(ctx context.Context, db pgsql.DB, storage string) error {
-	var shared []string
-	if err := db.QueryRow(ctx, sharedSQL, storage).Scan(&shared); err != nil || shared == nil {
+// boundSQL lists the functions of the schema $1 that reach its tables whatever the search path of their caller.
+const boundSQL = `
+SELECT array_agg(f.proname::text ORDER BY f.oid) FROM pg_proc f
+ WHERE f.pronamespace = to_regnamespace(quote_ident($1))
+   AND (EXISTS (SELECT FROM unnest(f.proconfig) s WHERE starts_with(s, 'search_path=') AND strpos(s, $1) > 0)
+     OR EXISTS (SELECT FROM pg_depend d JOIN pg_class c ON c.tableoid = d.refclassid AND c.oid = d.refobjid
+                 WHERE d.classid = f.tableoid AND d.objid = f.oid AND c.relnamespace = f.pronamespace AND c.relkind IN ('r', 'p', 'f', 'm')))`
+
+// RequireConfinable refuses the tables, keys and functions of a handler projection's schema through which tenants would
+// share rows.
+func RequireConfinable(ctx context.Context, db pgsql.DB, storage string) error {
+	const otherwise = "and raise Version if that is installed; or write `Global: true` if the projection is about all tenants"
+	var shared, bound []string
+	switch err := db.QueryRow(ctx, "SELECT ("+sharedSQL+"), ("+boundSQL+")", storage).Scan(&shared, &bound); {
+	case shared != nil:
+		return fmt.Errorf(`the column "tenant" is missing in %s, so tenants would share rows: add it in Setup, %s`, strings.Join(shared, " and "), otherwise)
+	case bound != nil:
+		return fmt.Errorf("the function %s is bound to the tables, so it would read all tenants: in Setup, write its body as a string, "+
+			"as in AS 'SELECT …', without SET search_path, %s", strings.Join(bound, " and the function "), otherwise)
+	default:
 		return err
 	}
-	return fmt.Errorf(`the column "tenant" is missing in %s, so tenants would share rows: add it in Setup, and raise Version if that is installed; `+
-		"or write `Global: true` if the projection is about all tenants", strings.Join(shared, " and "))
 }
 
 // Confine gives a handler projection its [ConfinedSchema], or completes it. The store must have tenants. It reports whether
 // the schema is new, in which case any rows of b come from handlers that saw all tenants.
 func (b Build) Confine(ctx context.Context, tx pgx.Tx) (created bool, err error) {
-	if err := RequireTenantColumns(ctx, tx, b.Storage()); err != nil {
+	if err := RequireConfinable(ctx, tx, b.Storage()); err != nil {
 		return false, err
 	}
 	err = tx.QueryRow(ctx, pgsql.Expand("SELECT {schema}.confine_schema($1)", b.Store), b.Storage()).Scan(&created)

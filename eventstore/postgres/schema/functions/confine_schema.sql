@@ -2,6 +2,8 @@
 -- the search path of handlers. The views of Setup get a copy there, which reads those. All of them check their caller's
 -- privileges on the tables, so they need no grants of their own. It takes no lock if there is nothing to do, and does nothing
 -- unless the caller owns storage. It returns true if it has created the schema.
+--
+-- Other readers reach the views of Setup themselves, so each of those then gets the condition for the tables that it reads.
 CREATE OR REPLACE FUNCTION {schema}.confine_schema(storage text)
  RETURNS boolean
  LANGUAGE plpgsql
@@ -38,6 +40,15 @@ BEGIN
     PERFORM {schema}.follow(format('CREATE OR REPLACE VIEW %1$s WITH (security_invoker = true) AS %2$s; ALTER VIEW %1$s OWNER TO %3$s;
                                     GRANT SELECT, INSERT, UPDATE, DELETE ON %1$s TO PUBLIC', t.name, query, ns.nspowner::regrole),
       format('%s cannot show handlers one tenant', t.name), 'change or drop what it reads');
+  END LOOP;
+  PERFORM set_config('search_path', format('pg_catalog, %I, pg_temp', storage), true);
+  FOR t IN SELECT w.reader, w.replace, string_agg(format('%1$I AS NOT MATERIALIZED (SELECT * FROM %2$I.%1$I WHERE %3$s)',
+                    c.relname, storage, {schema}.tenant_condition(c.oid)), ', ') AS tables
+             FROM pg_class c, {schema}.views_on(c.oid) w JOIN pg_class v ON v.oid = w.reader AND v.relnamespace = ns.oid
+            WHERE c.relnamespace = ns.oid AND c.relkind IN ('r', 'p', 'f', 'm') AND NOT {schema}.is_confined(w.reader)
+            GROUP BY w.reader, w.replace LOOP
+    PERFORM {schema}.follow(format('%s WITH %s SELECT * FROM (%s) own', t.replace, t.tables, rtrim(pg_get_viewdef(t.reader), ';')),
+      format('%I.%s cannot show one tenant', storage, t.reader), 'change or drop it');
   END LOOP;
   RETURN created;
 END $function$;
