@@ -20,7 +20,7 @@ type total struct{ Cents int64 }
 
 // scaledView and scaledEntries multiply each deposit by their version.
 func scaledView(name string, version int, inline bool) projection.View[string, total] {
-	return projection.View[string, total]{Name: name, Version: version, Inline: inline, Events: events, Folds: []projection.Fold[string, total]{
+	return projection.View[string, total]{Name: name, Version: version, CompatibleWith: projection.NoVersion, Inline: inline, Events: events, Folds: []projection.Fold[string, total]{
 		projection.On(projection.ByStream, func(s total, e projection.Event[deposited]) total {
 			return total{s.Cents + e.Payload.Cents*int64(version)}
 		}),
