@@ -30,7 +30,8 @@ var errCarrier = errors.New("carrier API: 503 Service Unavailable")
 func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 	orders := daybook.Aggregate(app, order.Type)
 	daybook.Command(app, "order.submit", orders, order.Submit.Decide)
-	daybook.Command(app, "order.invoice", orders, order.Invoice.Decide)
+	daybook.Command(app, "order.invoice", orders, order.Invoice.Decide,
+		aggregate.Returns(func(_ string, _ []order.Event, o order.Order) string { return o.Invoice }))
 	daybook.Command(app, "order.tell-customer", orders, order.TellCustomer.Decide)
 	daybook.Command(app, "order.confirm", orders, order.Confirm.Decide)
 	daybook.Command(app, "order.cancel", orders, order.Cancel.Decide)
