@@ -78,7 +78,7 @@ func TestSupportFindsAnOrderOnShards(t *testing.T) {
 		}
 	}
 	livetest.Start(t, func(ctx context.Context) error { return shards.Run(ctx) })
-	ui, err := console.ForShards(shards, console.Config{Authorize: admit(console.User{Name: "sam", Role: console.Operator})})
+	ui, err := console.ForShards(shards, console.Config{Authorize: admit(console.User{Name: "sam", Role: console.Operator, Payloads: true})})
 	check(t, err)
 	t.Cleanup(ui.Close)
 	server := httptest.NewServer(ui)
