@@ -26,7 +26,7 @@ func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasur
 	if err != nil {
 		return erasure.Status{}, fmt.Errorf("daybook: forget subject %q: %w", subject, err)
 	}
-	status, err := a.Erasures().Forget(ctx, erasure.Request{Tenant: tenant, Subject: subject, Actor: actor, Reason: reason})
+	status, err := a.Erasures().Await(ctx, erasure.Request{Tenant: tenant, Subject: subject, Actor: actor, Reason: reason})
 	if err != nil {
 		return status, err
 	}
@@ -61,7 +61,7 @@ func (a *App) DeleteStream(ctx context.Context, stream eventstore.StreamID, acto
 	if err != nil {
 		return erasure.Status{}, fmt.Errorf("daybook: delete stream %q: %w", stream, err)
 	}
-	status, err := a.Erasures().Forget(ctx, erasure.Request{Tenant: tenant, Stream: stream.InTenant(tenant).String(), Actor: actor, Reason: reason})
+	status, err := a.Erasures().Await(ctx, erasure.Request{Tenant: tenant, Stream: stream.InTenant(tenant).String(), Actor: actor, Reason: reason})
 	if err != nil {
 		return status, err
 	}

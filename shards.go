@@ -256,7 +256,7 @@ func (a *App) takeSide(ctx context.Context, tenant string, number int64, source 
 // removeMoved removes the data of a tenant that has left. The tenant cannot return while a read model may still have
 // its rows, because that would apply its events twice.
 func (a *App) removeMoved(ctx context.Context, tenant string, returning bool) error {
-	status, err := a.Erasures().Forget(ctx, erasure.Request{Tenant: tenant, Moved: true, Actor: "daybook", Reason: "move"})
+	status, err := a.Erasures().Await(ctx, erasure.Request{Tenant: tenant, Moved: true, Actor: "daybook", Reason: "move"})
 	if err != nil {
 		return err
 	}

@@ -100,7 +100,7 @@ func (t Tenants) Delete(ctx context.Context, name, actor, reason string) (erasur
 	if joined.Active(ctx) {
 		return erasure.Status{}, fmt.Errorf("daybook: delete tenant %q: a deletion cannot join a transaction: call Delete after the commit", name)
 	}
-	status, err := t.app.Erasures().Forget(ctx, erasure.Request{Tenant: name, DeleteTenant: true, Actor: actor, Reason: reason})
+	status, err := t.app.Erasures().Await(ctx, erasure.Request{Tenant: name, DeleteTenant: true, Actor: actor, Reason: reason})
 	if err != nil {
 		return status, err
 	}

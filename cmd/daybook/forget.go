@@ -109,7 +109,7 @@ store has never had encrypted data of the subject, whose ID is now blocked.`,
 func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasure.Request, wait bool) (err error) {
 	e, status := erasure.New(pool, s.schema), erasure.Status{Request: request}
 	if wait {
-		status, err = e.Forget(ctx, request)
+		status, err = e.Await(ctx, request)
 	} else {
 		err = e.Start(ctx, request)
 	}
@@ -292,7 +292,7 @@ func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path
 	}
 	for status, err := range e.All(ctx) {
 		if err == nil && !status.Complete() {
-			_, err = e.Forget(ctx, status.Request)
+			_, err = e.Await(ctx, status.Request)
 		}
 		if err != nil {
 			return &exitError{exitPending, fmt.Errorf("%s added: %w", pluralize(added, "erasure"), err)}

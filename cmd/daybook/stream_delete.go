@@ -72,7 +72,7 @@ func (s *settings) delete(ctx context.Context, request erasure.Request, question
 		if !w.waits() {
 			return printResult(s, erasure.Status{Request: request}, e.Start(ctx, request), s.printDeletion)
 		}
-		status, err := e.Forget(ctx, request)
+		status, err := e.Await(ctx, request)
 		if errors.Is(err, erasure.ErrPending) {
 			return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, s.printDeletion))}
 		}

@@ -37,6 +37,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/control"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/bulk"
@@ -163,18 +164,31 @@ VALUES ($1, $2, $3, $4, CASE WHEN $5 THEN clock_timestamp() ELSE $6 END) ON CONF
 	return false, e.reopen(ctx, tx, completedErasure, r.key())
 }
 
-// stallTimeout is how long Forget waits for an open transaction, a missing worker or a failing callback.
+// stallTimeout is how long Await waits for an open transaction, a missing worker or a failing callback.
 const stallTimeout = 30 * time.Second
 
-// Forget starts or resumes an erasure and returns nil once it is complete. That takes a few seconds, plus the time that
+// Forget is like [Erasures.Await], but also returns an error for each copy that is known to remain.
+// It does not know an App's Config.Accept or its snapshot stores, so use App.Forget if you have an App.
+func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
+	status, err := e.Await(ctx, r)
+	if err != nil {
+		return status, err
+	}
+	for _, f := range status.Findings() {
+		if finding.Stops(f) {
+			err = errors.Join(err, fmt.Errorf("erasure: it is complete, but data may remain; call Await to accept that: %s", f))
+		}
+	}
+	return status, err
+}
+
+// Await starts or resumes an erasure and returns nil once nothing is pending. That takes a few seconds, plus the time that
 // the application's workers need to rebuild the affected views. Do not call it from a handler or inside a transaction.
-//
-// Even after success, check Status.NotErased and Status.Unchecked. They list copies that the erasure cannot remove.
-// App.Forget returns an error for those.
+// The caller must judge Status.Findings, which lists the copies that the erasure cannot remove.
 //
 // The error matches [ErrPending] if ctx ends, if an operator must act, or if the erasure is stalled for 30 seconds.
 // Status.Pending then lists the remaining work.
-func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
+func (e *Erasures) Await(ctx context.Context, r Request) (Status, error) {
 	if err := e.Start(ctx, r); err != nil {
 		return Status{}, err
 	}

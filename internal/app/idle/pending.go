@@ -210,7 +210,7 @@ func (load *Workload) finishErasures(ctx context.Context) (work string, _ error)
 	for status, err := range erasures.All(ctx) {
 		if err == nil && !status.Complete() {
 			work = "an erasure is pending: see `daybook erasure list`"
-			_, err = erasures.Forget(ctx, status.Request)
+			_, err = erasures.Await(ctx, status.Request)
 		}
 		if err != nil {
 			return work, err

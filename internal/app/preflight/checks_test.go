@@ -3,7 +3,9 @@ package preflight
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -304,6 +306,10 @@ func testErasures(f *fixture) {
 	}
 	livetest.Exec(f, f.Pool, "UPDATE daybook.erasures SET unencrypted = 1")
 	f.raises(c, "erasures", "erasure-incomplete")
+	status, err := erasures.Forget(f.Context(), erasure.Request{Subject: "ann", Actor: "test", Reason: "test"})
+	if !status.Complete() || !strings.Contains(fmt.Sprint(err), "[erasure-incomplete]") {
+		f.Errorf("Forget beside a value in clear text: complete is %t, and the error is %v", status.Complete(), err)
+	}
 
 	publishing := f.release(withAggregate("customer", eventstore.NewCatalog(eventstore.TypeOf[customer]("joined"))))
 	publishing.release.Program.Publishes, publishing.release.Program.NeedsKeys = true, true

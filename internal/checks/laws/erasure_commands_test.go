@@ -87,8 +87,8 @@ SELECT p, p, o.partition, 'replies', o.key, gen_random_uuid(), 'daybook.command.
   FROM (SELECT * FROM daybook.outbox WHERE topic = 'commands' LIMIT 1) o, nextval('daybook.log_position') p`)
 	status, err := erasure.New(w.pool, "").Forget(t.Context(), request)
 	want := []string{"commands for its ID that are queued, or that the outbox retains (rows: 2)", "replies to commands for its ID that the outbox retains (rows: 1)"}
-	if err != nil || !slices.Equal(status.NotErased, want) {
-		t.Errorf("got %q, %v, want %q", status.NotErased, err, want)
+	if !status.Complete() || err == nil || !slices.Equal(status.NotErased, want) {
+		t.Errorf("got %q, %v, want %q and an error", status.NotErased, err, want)
 	}
 }
 
