@@ -85,7 +85,7 @@ INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('relay', 1, 'rel
 				livetest.Check(t, erasures.Start(t.Context(), requests[i]))
 			}
 			for _, r := range requests {
-				if status, err := erasures.Forget(t.Context(), r); err != nil || status.Events != 1 {
+				if status, err := erasures.Await(t.Context(), r); err != nil || status.Events != 1 {
 					t.Errorf("%s: got %+v, %v, want one event", name, status, err)
 				}
 			}
