@@ -60,6 +60,7 @@ func newDepot(t *testing.T) *depot {
 func (d *depot) install(register func(*daybook.App)) (start func() (stop func())) {
 	const poll = 20 * time.Millisecond
 	app := daybook.New(d.pool, daybook.Config{Logger: slog.New(slog.DiscardHandler),
+		Accept:      []string{"view-differs-from-replay"}, // tests damage rows, and the workers must not rebuild them first
 		Projections: projection.Config{Attempts: 1}, Sagas: saga.Config{Poll: poll}})
 	d.t.Cleanup(app.Close)
 	register(app)

@@ -115,8 +115,8 @@ func TestVerifyFindsOneWrongCentInAMillionRows(t *testing.T) {
 	if right := queryValue[int](w, "SELECT count(*) FROM readmodels.cents WHERE value = 100"); right != n {
 		t.Errorf("%d of %d rows are right after the repair", right, n)
 	}
-	if left := queryValue[int](w, "SELECT count(*) FROM daybook.projection_checks"); left != 0 {
-		t.Errorf("got %d remaining requests, want none", left)
+	if left := queryValue[int](w, "SELECT count(*) FROM daybook.projection_checks"); left != 1 {
+		t.Errorf("got %d remaining requests, want only the verification that found the difference", left)
 	}
 }
 

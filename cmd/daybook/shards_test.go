@@ -68,6 +68,7 @@ func TestCommandsOnShards(t *testing.T) {
 	p2 := letters.pool
 	letters.exec(`UPDATE daybook.consumers SET state = 'paused'`)
 	cfg := daybook.Config{Logger: slog.New(slog.DiscardHandler), Privacy: privacy.Config{KMS: privacy.LocalKeyset(newKeyset(t))}}
+	cfg.Accept = []string{"view-differs-from-replay"} // the test damages a row, and the workers must not rebuild it first
 	shards := daybook.NewShards(map[string]*pgxpool.Pool{"s1": p1, "s2": p2}, cfg, apptest.RegisterShop)
 	t.Cleanup(shards.Close)
 	livetest.Check(t, shards.Migrate(ctx))

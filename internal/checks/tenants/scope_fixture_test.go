@@ -63,6 +63,7 @@ func (w *scopeWorld) start(views ...projection.Definition) {
 	app := daybook.New(w.pool, daybook.Config{
 		Tenants: w.tenants, MaxConns: 8, Privacy: privacy.Config{KMS: w.kms}, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 		Projections: projection.Config{Attempts: 1},
+		Accept:      []string{"view-differs-from-replay"}, // tests damage rows, and the workers must not rebuild them first
 	})
 	w.t.Cleanup(app.Close)
 	app.Project(views...)
