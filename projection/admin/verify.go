@@ -150,7 +150,9 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 		if keep, err = p.concernsStatus(ctx, name, report); !keep || recorded {
 			return err
 		}
-		return pgsql.Transact(ctx, p.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error { return history.insert(ctx, tx, request.ID()) })
+		err = pgsql.Transact(ctx, p.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error { return history.insert(ctx, tx, request.ID()) })
+		keep = err == nil // nothing shows a report that the history lacks
+		return err
 	})
 	return report, err
 }
