@@ -167,7 +167,7 @@ VALUES ($1, $2, $3, $4, CASE WHEN $5 THEN clock_timestamp() ELSE $6 END) ON CONF
 // stallTimeout is how long Await waits for an open transaction, a missing worker or a failing callback.
 const stallTimeout = 30 * time.Second
 
-// Forget is like [Erasures.Await], but also returns an error for each copy that is known to remain.
+// Forget is like [Erasures.Await], but also returns an error for each copy that remains or could not be checked.
 // It does not know an App's Config.Accept or its snapshot stores, so use App.Forget if you have an App.
 func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 	status, err := e.Await(ctx, r)
@@ -176,7 +176,7 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 	}
 	for _, f := range status.Findings() {
 		if finding.Stops(f) {
-			err = errors.Join(err, fmt.Errorf("erasure: it is complete, but data may remain; call Await to accept that: %s", f))
+			err = errors.Join(err, fmt.Errorf("erasure: nothing is pending, but data may remain: %s (to accept that, call Await in place of Forget)", f))
 		}
 	}
 	return status, err
