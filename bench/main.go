@@ -35,6 +35,7 @@ import (
 	"github.com/daybook-go/daybook/bench/readside"
 	"github.com/daybook-go/daybook/bench/recovery"
 	"github.com/daybook-go/daybook/bench/service"
+	"github.com/daybook-go/daybook/bench/slow"
 	"github.com/daybook-go/daybook/bench/tenants"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/checks/figures"
@@ -159,8 +160,18 @@ var groups = []group{
 	{"peers/calls-proxy", sagaPeerFigures(orderSetup{steps: functionSteps}, true, latencyAtMost(1), rateAtLeast(2))},
 	{"peers/children", sagaPeerFigures(orderSetup{steps: functionSteps, sellers: 3}, false, rateAtLeast(1.2))},
 	{"peers/definitions", sagaDefinitionFigures},
+	{"slow/sagas", slowSagaFigures(2048, 256, 0.95)},
+	{"slow/crowd", slowSagaFigures(8192, 4096, 2)},
+	{"slow/provider", singleFigure(crowdedProviderFigure)},
+	{"slow/commands", slowFeatureFigures(slow.Commands)},
+	{"slow/reactor", slowFeatureFigures(slow.Reactor)},
+	{"slow/job", slowFeatureFigures(slow.Job)},
+	{"slow/mirror", slowFeatureFigures(slow.Mirror)},
+	{"slow/relay", slowFeatureFigures(slow.Relay)},
+	{"slow/inbox", slowInboxFigures},
 	{"children/growth", childGrowthFigures},
 	{"queue/rate", queueFigures(queue.Rate)},
+	{"queue/slow", queueFigures(queue.SlowRate)},
 	{"queue/latency", queueFigures(queue.Latency)},
 	{"queue/throttled", queueFigures(queue.Throttled)},
 	{"queue/hanging", queueFigures(queue.Hanging)},

@@ -61,6 +61,14 @@ type orderSetup struct {
 	idle int
 	// slowFlush makes the server wait a millisecond before each flush of its log, as a disk on a network does.
 	slowFlush bool
+	// provider is called by each function step, if it is set.
+	provider func()
+}
+
+func (s orderSetup) callProvider() {
+	if s.provider != nil {
+		s.provider()
+	}
 }
 
 func (s orderSetup) String() string {

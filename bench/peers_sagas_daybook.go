@@ -76,6 +76,7 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup
 		watch.consumer, table = "saga-order", schema+".events WHERE type = 'fulfilment.step_done'"
 	} else {
 		write := func(ctx context.Context, o order, _ saga.Invocation) (int, error) {
+			setup.callProvider()
 			return o.writeStep(ctx, functionPool, table)
 		}
 		step.Do, step.Undo = saga.Call(write, watch.onResult), saga.Call(write, nil)

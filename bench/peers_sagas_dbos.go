@@ -146,6 +146,7 @@ func (w *dbosWorkflows) write(ctx dbos.Context, o order, sql string, args ...any
 	}
 	return dbos.RunAsStep(ctx, func(ctx context.Context) (int, error) {
 		o.work()
+		w.setup.callProvider()
 		_, err := w.pool.Exec(ctx, sql, args...)
 		return o.Step + 1, err
 	})

@@ -79,6 +79,7 @@ type pings struct {
 	// unfinished returns the number of pings whose success the database does not have.
 	unfinished func(context.Context) (int, error)
 
+	wait    atomic.Int64 // nanoseconds that each handler waits
 	sent    atomic.Int64
 	handled atomic.Int64
 	timed   sync.Map // by number, the channel that receives the start of a ping's handler
@@ -90,6 +91,7 @@ func (p *pings) handle(job ping) {
 	if started, ok := p.timed.LoadAndDelete(job.N); ok {
 		started.(chan time.Time) <- time.Now()
 	}
+	time.Sleep(time.Duration(p.wait.Load())) // the workload
 	p.handled.Add(1)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/riverqueue/river/rivermigrate"
 
 	"github.com/daybook-go/daybook/bench/callers"
+	"github.com/daybook-go/daybook/bench/slow"
 )
 
 const senders = 32
@@ -73,11 +74,22 @@ func (form riverForm) with(ctx context.Context, pool *pgxpool.Pool, f func(*ping
 // Rate compares the rate of concurrent senders, timed until the last result is committed. The form of River with the
 // better median is the baseline.
 func Rate(ctx context.Context, c Contest) ([]Result, error) {
+	return c.rate(ctx, fmt.Sprintf("rate of queued commands, %d senders", senders), 0, shortCooldown, manyWorkers)
+}
+
+// SlowRate is [Rate] for handlers that wait 200 ms.
+func SlowRate(ctx context.Context, c Contest) ([]Result, error) {
+	fast := riverForm{"fast", "River with 10,000 workers and a fetch cooldown of 1 ms", river.QueueNumWorkersMax, river.FetchCooldownMin}
+	return c.rate(ctx, fmt.Sprintf("rate of queued commands that wait 200 ms, %d senders", senders), slow.Latency, fast, manyWorkers)
+}
+
+func (c Contest) rate(ctx context.Context, name string, wait time.Duration, first, second riverForm) ([]Result, error) {
 	sending := 3 * time.Second
 	if c.Quick {
 		sending = time.Second
 	}
 	side := func(name string, p *pings) Side {
+		p.wait.Store(int64(wait))
 		return Side{name, func() (float64, error) {
 			before := p.sent.Load()
 			start := time.Now()
@@ -90,9 +102,9 @@ func Rate(ctx context.Context, c Contest) ([]Result, error) {
 	}
 	var rates [][]float64
 	err := withApp(ctx, c.Pool, func(ctx context.Context, a *app) error {
-		return shortCooldown.with(ctx, c.Second, func(short *pings) error {
-			return manyWorkers.with(ctx, c.Second, func(many *pings) (err error) {
-				rates, err = c.compareWarm("per second", side("App", &a.pings), side("River, 1 ms", short), side("River, 10,000 workers", many))
+		return first.with(ctx, c.Second, func(one *pings) error {
+			return second.with(ctx, c.Second, func(other *pings) (err error) {
+				rates, err = c.compareWarm("per second", side("App", &a.pings), side(first.name, one), side(second.name, other))
 				return err
 			})
 		})
@@ -102,8 +114,7 @@ func Rate(ctx context.Context, c Contest) ([]Result, error) {
 	}
 	medians := []float64{percentile(rates[1], 50), percentile(rates[2], 50)}
 	best := slices.Index(medians, slices.Max(medians))
-	against := []riverForm{shortCooldown, manyWorkers}[best].name
-	name := fmt.Sprintf("rate of queued commands, %d senders", senders)
+	against := []riverForm{first, second}[best].name
 	return []Result{{Name: name, Against: against, Bound: 1, Rounds: divide(rates[0], rates[1+best])}}, nil
 }
 
