@@ -11,7 +11,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
@@ -126,15 +125,12 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	}
 	abilities := abilitiesOf(publisher, cfg.Classify)
 	cfg.Classify = abilities.classify
-	maxWeight := 1
-	if cfg.Lanes == 0 {
-		cfg.Lanes = max(abilities.lanes, defaultLanes)
-		maxWeight = cfg.Lanes / defaultLanes
-	}
+	limited := newLimitedPublisher(publisher, cfg.Lanes, abilities.lanes)
+	cfg.Lanes = limited.lanes
 	wrappers := newWrapperLog(cfg.Logger)
 	cfg = cfg.withDefaults()
 	r := &Relay{
-		pool: pool, rows: rows, cfg: cfg, publisher: limitedPublisher{publisher, semaphore.NewWeighted(int64(cfg.Lanes)), maxWeight},
+		pool: pool, rows: rows, cfg: cfg, publisher: limited,
 		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion}, wrappers: wrappers,
 	}
 	r.maxBatch = abilities.maxBatch
@@ -150,27 +146,6 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	}
 	r.member = lease.Balance(r.workers...)
 	return r, nil
-}
-
-// laneBytes is the payload size for which a message takes one more slot of a limitedPublisher.
-const laneBytes = 16 << 10
-
-// limitedPublisher limits the number of concurrent calls of Publish across all segments. A large message takes up to
-// maxWeight slots. Otherwise many of them would share a slow connection, and all would time out.
-type limitedPublisher struct {
-	message.Publisher
-	slots     *semaphore.Weighted
-	maxWeight int
-}
-
-// Publish waits for free slots, or until the message's context ends.
-func (p limitedPublisher) Publish(topic string, messages ...*message.Message) error {
-	weight := int64(min(1+len(messages[0].Payload)/laneBytes, p.maxWeight))
-	if err := p.slots.Acquire(messages[0].Context(), weight); err != nil {
-		return err
-	}
-	defer p.slots.Release(weight)
-	return p.Publisher.Publish(topic, messages...)
 }
 
 // Run publishes until ctx ends, and then returns nil within two seconds. The current page gets one second to finish

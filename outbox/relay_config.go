@@ -41,8 +41,9 @@ type Config struct {
 	// 500.
 	BatchSize int
 	// Lanes is the maximum number of concurrent calls of Publish in this process. A partition has one call at a time.
-	// A call has one message, or a batch with the [Broker] of package kafka or sqlqueue. Default 8. With that of package
-	// jetstream the default is 64, and falls towards 8 for payloads of 16 KiB or more.
+	// A call has one message, or a batch with the [Broker] of package kafka or sqlqueue. By default there are 8, and up to
+	// 64 while messages wait, and the calls get no slower and fail no more. With package jetstream the default is 64 at
+	// once, and falls towards 8 for payloads of 16 KiB or more.
 	Lanes int
 	// HeadTopics lists additional topics that get head messages ([KindHead]). List the topics that inboxes consume.
 	// Topics with a [Subscription] of this store always get them, even if they are no longer written.

@@ -23,7 +23,7 @@ const (
 	releaseTimeout = 300 * time.Millisecond
 	// clockPoll is how often a simulated clock is read while commands wait. That makes no query.
 	clockPoll = 10 * time.Millisecond
-	// maxClaimed limits the claimed commands in memory, in addition to Config.Workers.
+	// maxClaimed limits the claimed commands in memory, in addition to the running ones.
 	maxClaimed = 2000
 )
 
@@ -89,7 +89,7 @@ func (c *claimant) loop() {
 		c.mu.Lock()
 		err = cmp.Or(err, c.claims.runErr)
 		c.claims.runErr = nil
-		claimed, leading, busy := c.claims.count, c.leading != nil, c.board.Busy() > 0
+		claimed, leading, busy := c.claims.count, c.leading != nil, len(c.running) > 0
 		c.mu.Unlock()
 		switch {
 		case c.held.Err() != nil && claimed == 0 && !leading:
@@ -153,7 +153,7 @@ func (c *claimant) plan() (wants []queue.Want, held []int64, wait time.Duration)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.limits.SetLeading(c.leading != nil)
-	if c.claims.count >= c.cfg.Workers+maxClaimed || len(c.slots) == cap(c.slots) { // hung handlers hold slots
+	if c.claims.count >= c.cfg.Workers+c.board.Placed()+maxClaimed || len(c.slots) == cap(c.slots) { // hung handlers hold slots
 		return nil, nil, reportEvery
 	}
 	wants, wait = c.board.Plan(func(l *fair.Line[*chain]) bool {

@@ -11,25 +11,31 @@ import (
 )
 
 const (
-	defaultWorkers  = 8
+	defaultWorkers  = 64
 	maxWorkers      = 1024
 	defaultBatch    = 100
 	defaultTimeout  = 30 * time.Second
 	defaultAttempts = 5
 	defaultKeep     = 24 * time.Hour
 	defaultClean    = time.Minute
+
+	// maxPlaces limits the commands that run without a worker.
+	maxPlaces = 4096
 )
 
 // Config configures a [Dispatcher]. The zero value is ready to use.
 type Config struct {
-	// Workers is the number of commands that this process runs at once. They always have different targets. Default 8;
-	// 64 in a daybook.App. While they are busy, other command types and tenants can use a quarter more, up to 32.
+	// Workers limits the commands that this process runs at once. They always have different targets. While the workers
+	// are busy, other command types and tenants can use a quarter more, up to 32.
+	//
+	// By default there are 64, and up to 4,096 further calls of sagas and of your own handlers may be in flight. Each type
+	// gets more only while its commands wait, and its latency and its errors do not rise.
 	Workers int
 	// BatchSize is the number of commands that are read at once, and that are claimed at once for a target. While commands
 	// of two neighbouring classes wait, the lower class gets one in about that many turns.
 	//
-	// Only spare workers start while BatchSize results are uncommitted, and none while twice as many are. That limits the
-	// commands that run again after a process crashes. Default 100.
+	// Only spare workers start while BatchSize results are uncommitted, and none while twice as many are. Calls beyond the
+	// workers raise those numbers. That limits the commands that run again after a process crashes. Default 100.
 	BatchSize int
 	// Timeout limits the time for all attempts of one command. Under RetryFor or the Retry of a saga's step, it limits
 	// each attempt instead. The command's own deadline may be earlier. Default 30 s.
@@ -89,7 +95,8 @@ type Config struct {
 	// a RetryClock. daybooktest.StartAt sets it.
 	ExactRetryClock bool
 
-	probe func(point string)
+	probe  func(point string)
+	places int // maxPlaces unless Workers is set
 }
 
 // Points at which Config.probe is called for tests, in addition to those of packages lease and consumer.
@@ -117,7 +124,9 @@ func (c Config) validate() error {
 }
 
 func (c Config) withDefaults() Config {
-	c.Workers = cmp.Or(c.Workers, defaultWorkers)
+	if c.Workers == 0 {
+		c.Workers, c.places = defaultWorkers, maxPlaces
+	}
 	c.Lease = cmp.Or(c.Lease, lease.DefaultDuration)
 	c.BatchSize = cmp.Or(c.BatchSize, defaultBatch)
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)

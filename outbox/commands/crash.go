@@ -37,7 +37,7 @@ func (d *Dispatcher) mayHaveKilled(e *entry, code userCode) bool {
 	if !e.turn.claimed && d.scheduler.Load().sentSinceTakeover(e) {
 		return false
 	}
-	uncommitted := 2*d.cfg.BatchSize + 2*d.cfg.Workers // see scheduler.schedule
+	uncommitted := 2*d.cfg.BatchSize + 2*d.cfg.Workers + 3*d.cfg.places // see scheduler.schedule
 	return lease.Shared[crash.Allowance](d.conns, allowanceKey{d.schema, e.turn.claimed, code}).Take(d.conns, 1, uncommitted)
 }
 

@@ -71,7 +71,8 @@ type entry struct {
 
 // turn describes what a command may do with its worker.
 type turn struct {
-	lane *fair.Lane[*chain]
+	lane   *fair.Lane[*chain]
+	ticket *fair.Ticket[*chain] // guarded by scheduler.mu
 	// admitted means that its handler may be called. Otherwise it can only be settled.
 	admitted bool
 	// limited means that each attempt needs a turn of its own.

@@ -32,7 +32,7 @@ func (l *leader) prepareCommit() (c leaderCommit, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.finished, c.leaving = l.take(false)
-	stopping, running := l.held.Err() != nil, l.countRunning()
+	stopping, running := l.held.Err() != nil, l.started
 	backlog := running > 0 && l.buffered > running+len(c.finished)+len(c.leaving)
 	if n := len(c.finished); backlog && !stopping && n > 0 && n < l.cfg.BatchSize/2 && time.Since(l.lastCommit) < commitEvery {
 		return c, false

@@ -45,6 +45,7 @@ type intake struct {
 	requests requestState
 
 	buffered, bufferedBytes int // of the commands in memory that have no row
+	started                 int // the running ones among them
 }
 
 func newIntake() intake {
@@ -55,6 +56,9 @@ func newIntake() intake {
 func (in *intake) count(e *entry, n int) {
 	in.buffered += n
 	in.bufferedBytes += n * pagesize.Of(&e.event)
+	if e.stop != nil {
+		in.started += n
+	}
 	if n > 0 && e.fromSaga {
 		in.sagaCommands[e.command.ID] = e
 	} else if in.sagaCommands[e.command.ID] == e {
@@ -63,10 +67,10 @@ func (in *intake) count(e *entry, n int) {
 }
 
 func (in *intake) crowded() bool {
-	return in.buffered >= maxBuffered/2 || in.bufferedBytes >= maxBufferedBytes/2
+	return in.buffered-in.started >= maxBuffered/2 || in.bufferedBytes >= maxBufferedBytes/2
 }
 func (in *intake) full() bool {
-	return in.buffered >= maxBuffered || in.bufferedBytes >= maxBufferedBytes
+	return in.buffered-in.started >= maxBuffered || in.bufferedBytes >= maxBufferedBytes
 }
 
 // divert sends the later commands of a chain's key to the table too. The caller holds mu.

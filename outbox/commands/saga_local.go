@@ -91,11 +91,12 @@ const maxLentResult = 16 << 10
 func (s *scheduler) lendWorker(e *entry, res result) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.uncommitted() >= s.cfg.BatchSize || len(res.value) > maxLentResult {
+	if s.uncommitted() >= s.resultRoom() || len(res.value) > maxLentResult {
 		return func() {}
 	}
 	s.lent++
-	reclaim := s.board.Lend(e.turn.lane)
+	e.turn.ticket.Answered = e.turn.answered
+	reclaim := s.board.Lend(e.turn.ticket)
 	s.schedule()
 	return func() {
 		s.mu.Lock()

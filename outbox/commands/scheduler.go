@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
@@ -79,10 +80,18 @@ func (d *Dispatcher) newScheduler(ctx context.Context) (s *scheduler, stop conte
 	s.work, s.abandon = context.WithCancel(context.WithoutCancel(ctx))
 	s.limits = s.joinLimits(ctx)
 	s.identity = s.limits.Identity()
-	s.board = fair.NewBoard[*chain](fair.Config{Workers: d.cfg.Workers, Lead: d.cfg.BatchSize, Now: d.clock.now, Limits: s.limits})
+	s.board = fair.NewBoard[*chain](fair.Config{
+		Workers: d.cfg.Workers, Places: d.cfg.places, CallsOut: d.callsOut, Lead: d.cfg.BatchSize, Now: d.clock.now, Limits: s.limits,
+	})
 	s.board.AddressOf = func(c *chain) fair.Address { return c.entries[0].address }
 	s.timer = time.AfterFunc(time.Hour, s.review)
 	return s, stop
+}
+
+// callsOut reports whether the handler of a type may wait for an outside party.
+func (d *Dispatcher) callsOut(commandType string) bool {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
+	return d.handles(commandType) && !d.bus.RouteInfo(commandType).Pure
 }
 
 // The methods below need mu, except for review.
@@ -221,13 +230,18 @@ func (s *scheduler) wakeOwner(e *entry) {
 // uncommitted counts the results that have no worker and are not committed yet.
 func (s *scheduler) uncommitted() int { return len(s.finished) + s.lent }
 
-// schedule starts commands on the free workers.
+// resultRoom is the number of uncommitted results from which only spare workers start. Calls on places end in waves.
+func (s *scheduler) resultRoom() int { return s.cfg.BatchSize + s.board.Places() }
+
+// schedule starts commands on the free workers and places.
 func (s *scheduler) schedule() {
-	wait := fair.Never
-	for s.uncommitted() < 2*s.cfg.BatchSize && s.resultBytes < pagesize.BufferBytes {
+	wait, room := fair.Never, s.resultRoom()
+	// Each call that runs beside a deadly command becomes a suspect, and suspects end up running one at a time.
+	s.board.WorkersOnly = crash.Watched(s.conns)
+	for s.uncommitted() < 2*room && s.resultBytes < pagesize.BufferBytes {
 		var c *chain
 		var ticket fair.Ticket[*chain]
-		if c, ticket, wait = s.board.Next(s.uncommitted() >= s.cfg.BatchSize || s.resultBytes >= pagesize.Bytes); c == nil {
+		if c, ticket, wait = s.board.Next(s.uncommitted() >= room || s.resultBytes >= pagesize.Bytes); c == nil {
 			break
 		}
 		c.line = nil

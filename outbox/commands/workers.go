@@ -22,12 +22,15 @@ func (s *scheduler) start(e *entry, ticket fair.Ticket[*chain]) {
 	var ctx context.Context
 	ctx, e.stop = context.WithCancel(s.work)
 	s.running[e] = struct{}{}
+	if !e.claimed() {
+		s.leading.started++
+	}
 	e.chain.since = time.Now()
 	e.tried = true
 	// A command without a handler reaches no provider, and no probe would ever let it through an open breaker.
 	admitted := ticket.Line.Kind != queue.Check || s.lacks(e.command.Type) && !s.board.Paused[e.command.Type]
 	e.turn = turn{
-		lane: ticket.Line.Lane, admitted: admitted, limited: ticket.Limited, claimed: e.claimed(), cancelled: e.cancelled,
+		lane: ticket.Line.Lane, ticket: &ticket, admitted: admitted, limited: ticket.Limited, claimed: e.claimed(), cancelled: e.cancelled,
 	}
 	if e.recheck {
 		e.sagaReadAt = time.Time{}
@@ -47,6 +50,9 @@ func (s *scheduler) start(e *entry, ticket fair.Ticket[*chain]) {
 		e.stop()
 		e.stop = nil
 		delete(s.running, e)
+		if !e.claimed() {
+			s.leading.started--
+		}
 		ticket.Answered = e.turn.answered
 		s.board.Finish(ticket)
 		s.wakeOwner(e)

@@ -22,6 +22,9 @@ const (
 	heartbeat      = time.Second
 	cleanupTimeout = time.Second
 
+	// durablePrefetch is how many messages a durable subscriber can get in one round trip to the server.
+	durablePrefetch = 128
+
 	// A puller measures time in ticks, so that it does not mistake a pause of this process for a silent server.
 	tick        = 250 * time.Millisecond
 	silentTicks = int(3 * heartbeat / tick)

@@ -106,7 +106,7 @@ func (d *driver) subscribeDurable(ctx context.Context, r broker.Request, stream 
 	if err != nil {
 		return nil, err
 	}
-	p, err := newPuller(ctx, d, consumer, 32)
+	p, err := newPuller(ctx, d, consumer, durablePrefetch)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ const (
 	defaultRefresh      = time.Minute
 	defaultKeep         = 30 * 24 * time.Hour
 	defaultWorkers      = 8
+	maxDefaultFirings   = 256 // each polls for its ownership
 	maxWorkers          = 1000
 	defaultBeginTimeout = 5 * time.Second // for recording the start of an attempt; not part of Job.Timeout
 )

@@ -67,7 +67,9 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 		defer close(watched)
 		e.watchOwnership(jobCtx, cancel)
 	}()
+	call := w.window.Start(time.Now())
 	jobErr := e.callJob(tenancy.AsWorker(jobCtx, t.Tenant), Firing{w.Name, tenant, slot, attempt, e})
+	w.window.Finish(call, time.Now(), jobErr != nil)
 	cause := context.Cause(jobCtx)
 	e.expired = timeoutCtx.Err() != nil
 	cancel(nil)

@@ -103,7 +103,7 @@ type Job struct {
 	// firing open, so Overlap applies to later slots. Default 1 h.
 	Timeout time.Duration
 	// Workers limits how many firings of the job one process runs at once. Hung firings delay other tenants only when
-	// they occupy all workers. Default 8.
+	// they occupy all workers. By default there are 8, and up to 256 while firings wait, and get no slower and fail no more.
 	Workers int
 	// Run does the job's work. A failed or crashed attempt is repeated. A command or append that Run repeats with ctx
 	// takes effect once; use [Firing.Finish] or [Firing.SaveTx] for other writes that must. Run must return when ctx

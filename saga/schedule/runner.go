@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/headroom"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -46,6 +47,7 @@ type Runner struct {
 type worker struct {
 	checkedJob
 	firings *timers.Runner
+	window  headroom.Window
 
 	// Runner.refreshing guards these fields. Its holder is the only writer of tenants, and may read that without mu.
 	defined map[string]bool // the tenants whose schedules this process has registered
@@ -84,6 +86,9 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 			errs = append(errs, fmt.Errorf("schedule: job %q: Name: is used by another job: give each job a unique name", j.Name))
 		}
 		w := &worker{checkedJob: checked}
+		if j.Workers == 0 {
+			w.window.Workers, w.window.Max = defaultWorkers, maxDefaultFirings-defaultWorkers
+		}
 		r.jobs, r.byName[j.Name] = append(r.jobs, w), w
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -105,6 +110,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 		firingConfig := tickConfig
 		firingConfig.Queue, firingConfig.Timeout, firingConfig.ActiveOnly = jobtimer.FiringQueue(w.Name), w.Timeout+cfg.beginTimeout, false
 		firingConfig.Group, firingConfig.Batch, firingConfig.Workers = 1, w.Workers, w.Workers
+		firingConfig.Window = &w.window
 		firingConfig.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
 		fire := func(ctx context.Context, due []timers.Timer) error { return r.execute(ctx, w, due[0]) }
 		if w.firings, err = timers.NewRunner(firingConfig, fire); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/worker/headroom"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -46,6 +47,8 @@ type Config struct {
 	Group int
 	// Workers limits concurrent calls. The pool needs a connection for each, and one for claims. Default 4.
 	Workers int
+	// Window, if set, adds its places to Workers and to Batch. The handler reports its calls to it.
+	Window *headroom.Window
 	// Timeout limits the context of a call. A call that does not return soon afterwards is reported as hung, and the
 	// first 16 hung calls free their workers. A hung call keeps a single timer leased while the process lives, but
 	// releases a group of several. Default: Lease.
@@ -101,6 +104,7 @@ func (c Config) withDefaults() Config {
 	c.Group = cmp.Or(c.Group, defaultGroup)
 	c.Workers = cmp.Or(c.Workers, defaultWorkers)
 	c.Timeout = cmp.Or(c.Timeout, c.Lease)
+	c.Window = cmp.Or(c.Window, new(headroom.Window))
 	if c.Owner == "" {
 		c.Owner = service.OwnerName()
 	}

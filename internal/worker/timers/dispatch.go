@@ -84,7 +84,13 @@ func (r *Runner) dispatch() time.Duration {
 		}
 		r.startCall(group)
 	}
-	if len(r.held) == 0 || !r.hasFreeWorker() {
+	if len(r.held) == 0 {
+		return r.cfg.Poll
+	}
+	if !r.hasFreeWorker() {
+		if !r.held[0].fireAt.After(now) {
+			r.cfg.Window.Want()
+		}
 		return r.cfg.Poll
 	}
 	return min(max(r.held[0].fireAt.Sub(now), 0), r.cfg.Poll)
@@ -108,7 +114,7 @@ func (r *Runner) hasFreeWorker() bool {
 			hung++
 		}
 	}
-	return len(r.calls)-min(hung, maxHung) < r.cfg.Workers
+	return len(r.calls)-min(hung, maxHung) < r.cfg.Workers+r.cfg.Window.Places()
 }
 
 // popDueGroup removes the next group of due timers from the heap. It drops timers whose leases have expired, which any
@@ -143,7 +149,7 @@ func (r *Runner) markLost(e *entry) {
 // untrack frees the capacity of n timers. The caller holds r.mu.
 func (r *Runner) untrack(n int) {
 	r.tracked -= n
-	if 2*r.tracked <= 3*r.cfg.Batch { // claimLimit is now positive
+	if 2*r.tracked <= 3*r.batch() { // claimLimit is now positive
 		backoff.Wake(r.hasRoom)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/worker/headroom"
 )
 
 // Never is the wait for something that only an event can change.
@@ -24,6 +25,9 @@ const maxSpare = 32
 // Config configures a [Board].
 type Config struct {
 	Workers int
+	// Places limits the commands that run without a worker. CallsOut reports whether those of a type may.
+	Places   int
+	CallsOut func(commandType string) bool
 	// Lead is the number of turns by which a class is ahead of the next one.
 	Lead int
 	// Now is the clock of due times.
@@ -43,6 +47,8 @@ type Board[T comparable] struct {
 	// Halted stops all lanes, and Paused the lanes of some types.
 	Halted bool
 	Paused map[string]bool
+	// WorkersOnly keeps commands from taking places.
+	WorkersOnly bool
 
 	// Starved is set if the last plan found commands that are due in the table, and that nothing but a worker or a place
 	// under a limit may be missing for.
@@ -52,14 +58,17 @@ type Board[T comparable] struct {
 	tenants, types map[string]*share
 	limited        map[*limits.Seat][]*Line[T] // the lines that waited only for a limit in the last plan
 	waiting        map[*Line[T]]struct{}       // the lines that have items
-	busy           int
-	turn           int64 // counts the starts
+	busy, placed   int                         // the commands on workers, and on places
+	turn           int64                       // counts the starts
 }
 
 // share is the part of the workers that a tenant or a type uses.
 type share struct {
 	lanes, running int
 	turn           int64 // of its latest start
+
+	window *headroom.Window // nil except for a type that calls out
+	placed int              // its running commands that have a place
 }
 
 // Lane is the state of the commands of one type and tenant.
@@ -112,6 +121,9 @@ func (b *Board[T]) Lane(id queue.Lane) *Lane[T] {
 	lane := b.Lanes[id]
 	if lane == nil {
 		lane = &Lane[T]{Lane: id, UsedAt: time.Now(), tenant: join(b.tenants, id.Tenant), commandType: join(b.types, id.Type)}
+		if t := lane.commandType; t.window == nil && b.cfg.Places > 0 && b.cfg.CallsOut(id.Type) {
+			t.window = &headroom.Window{Workers: b.cfg.Workers, Max: b.cfg.Places}
+		}
 		for kind := range lane.Lines {
 			lane.Lines[kind] = Line[T]{Lane: lane, Kind: queue.Line(kind), turn: b.turn}
 		}
@@ -186,9 +198,12 @@ type Ticket[T comparable] struct {
 	// Aside, if positive, means that the command must not run, but wait so long for its receiver. The ticket needs no Finish.
 	Aside time.Duration
 
-	key   string
-	seat  *limits.Seat
-	began time.Time
+	key    string
+	seat   *limits.Seat
+	began  time.Time
+	placed bool
+	window *headroom.Window // nil once it knows the outcome of call
+	call   headroom.Call
 }
 
 // Next takes the item that should start now. If crowded is set, it uses only spare workers. If no item can start, the
@@ -201,7 +216,7 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 	var first *Line[T]
 	now := b.cfg.Now()
 	for l := range b.waiting {
-		if !b.hasWorker(l, crowded) || first != nil && b.compare(l, first) >= 0 {
+		if !b.hasRoom(l, crowded) || first != nil && b.compare(l, first) >= 0 {
 			continue
 		}
 		if in := b.itemDelay(l, now); in > 0 {
@@ -237,23 +252,36 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 
 func (b *Board[T]) start(l *Line[T], seat *limits.Seat) Ticket[T] {
 	lane := l.Lane
-	ticket := Ticket[T]{Line: l, Limited: seat != nil, seat: seat, began: time.Now()}
+	ticket := Ticket[T]{Line: l, Limited: seat != nil, seat: seat, began: time.Now(), placed: b.hasPlace(l)}
 	lane.UsedAt = ticket.began
-	b.count(l, 1)
+	b.count(l, ticket.placed, 1)
 	if l.Kind == queue.Check {
 		return ticket
+	}
+	if ticket.window = lane.commandType.window; ticket.window != nil {
+		ticket.call = ticket.window.Start(ticket.began)
 	}
 	lane.Breaker.start(ticket.began)
 	return ticket
 }
 
-// count adds n to the workers that a line uses.
-func (b *Board[T]) count(l *Line[T], n int) {
-	lane := l.Lane
-	b.busy += n
-	lane.running += n
+// occupy adds n to the workers that a lane uses, or to its places.
+func (b *Board[T]) occupy(lane *Lane[T], placed bool, n int) {
+	if placed {
+		b.placed += n
+		lane.commandType.placed += n
+	} else {
+		b.busy += n
+	}
 	lane.tenant.running += n
 	lane.commandType.running += n
+}
+
+// count adds n to the running commands of a line.
+func (b *Board[T]) count(l *Line[T], placed bool, n int) {
+	lane := l.Lane
+	b.occupy(lane, placed, n)
+	lane.running += n
 	if n > 0 {
 		b.turn++
 		l.turn = b.turn
@@ -266,7 +294,8 @@ const quickCommand = 100 * time.Millisecond
 
 // Finish frees the worker of a ticket.
 func (b *Board[T]) Finish(t Ticket[T]) {
-	b.count(t.Line, -1)
+	t.endCall()
+	b.count(t.Line, t.placed, -1)
 	if t.Receiver != nil {
 		b.finishReceiver(t)
 	}

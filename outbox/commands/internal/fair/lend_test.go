@@ -10,7 +10,7 @@ func TestLentWorkerRunsAnotherCommand(t *testing.T) {
 	w := newWorld(2)
 	line := w.line("charge", "", queue.Normal)
 	w.send(line, 5)
-	reclaim := w.Lend(line.Lane)
+	reclaim := w.Lend(&w.running[0])
 	if got := w.send(line, 0); got != 1 {
 		t.Errorf("%d commands started on a lent worker, want 1", got)
 	}

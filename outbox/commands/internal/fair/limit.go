@@ -37,7 +37,7 @@ func (b *Board[T]) itemDelay(l *Line[T], now time.Time) time.Duration {
 	// The items in memory would otherwise take every place before a command in the table could be claimed for it.
 	if slices.ContainsFunc(b.limited[seat], func(rival *Line[T]) bool {
 		return len(rival.items) == 0 && rival.HasDue(now) && b.compare(rival, l) < 0 && b.laneDelay(rival, now) == 0 &&
-			b.hasWorker(rival, false) && seat.PlaceDelay(rival.Lane.Tenant, limits.Extra{}) == 0
+			b.hasRoom(rival, false) && seat.PlaceDelay(rival.Lane.Tenant, limits.Extra{}) == 0
 	}) {
 		return Never
 	}

@@ -88,7 +88,7 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 		l := slices.MinFunc(lines, b.compare)
 		lane := l.Lane
 		seat := b.seatOf(l)
-		ok := b.hasWorker(l, false) && (starts[l] < len(l.items) || l.HasDue(now))
+		ok := (starts[l] < len(l.items) || l.HasDue(now)) && b.hasRoom(l, false)
 		if ok && l.Kind != queue.Check {
 			var in time.Duration
 			if seat != nil && time.Duration(planned[seat].All)*min(seat.Interval(), time.Hour) > horizon {
@@ -108,7 +108,8 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 			continue
 		}
 		turn, lineTurn, tenantTurn := b.turn, l.turn, lane.tenant.turn
-		b.count(l, 1)
+		placed := b.hasPlace(l)
+		b.count(l, placed, 1)
 		if seat != nil {
 			extra := planned[seat]
 			extra.Add(lane.Tenant)
@@ -119,7 +120,7 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 		}
 		starts[l]++
 		undo = append(undo, func() {
-			b.count(l, -1)
+			b.count(l, placed, -1)
 			b.turn = turn
 			l.turn = lineTurn
 			lane.tenant.turn = tenantTurn

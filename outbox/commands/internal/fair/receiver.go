@@ -116,7 +116,7 @@ func (b *Board[T]) pruneReceivers() {
 		b.prunedAt = time.Now()
 		forget(func(r *Receiver) bool { return time.Since(r.usedAt) > rememberReceiver })
 	}
-	if len(b.known) >= maxReceivers+b.busy {
+	if len(b.known) >= maxReceivers+b.busy+b.placed {
 		forget(func(r *Receiver) bool { return !r.failing })
 		forget(func(*Receiver) bool { return len(b.known) > maxReceivers*3/4 })
 	}

@@ -1,0 +1,48 @@
+package fair
+
+import (
+	"time"
+
+	"github.com/daybook-go/daybook/internal/dispatch/queue"
+)
+
+// A command that calls an outside party mostly waits, so it need not take a worker. It runs on a place instead, if its
+// type has one free. Each type earns its places in a window of package headroom, and all share Config.Places.
+
+// hasPlace reports whether a place is free for a line. Each type leaves a quarter of the remaining ones to the others.
+func (b *Board[T]) hasPlace(l *Line[T]) bool {
+	t := l.Lane.commandType
+	return t.window != nil && l.Kind != queue.Check && !b.WorkersOnly && t.placed < min(t.window.Places(), 3*(b.cfg.Places-b.placed))
+}
+
+// hasRoom reports whether a line can get a place or a worker. If not, the window of its type learns of that.
+func (b *Board[T]) hasRoom(l *Line[T], crowded bool) bool {
+	if !crowded && b.hasPlace(l) || b.hasWorker(l, crowded) {
+		return true
+	}
+	if w := l.Lane.commandType.window; w != nil && !crowded && !b.WorkersOnly {
+		w.Want()
+	}
+	return false
+}
+
+// Places returns how many places the types have earned.
+func (b *Board[T]) Places() (n int) {
+	for _, t := range b.types {
+		if t.window != nil {
+			n += t.window.Places()
+		}
+	}
+	return min(n, b.cfg.Places)
+}
+
+// Placed returns the number of places in use.
+func (b *Board[T]) Placed() int { return b.placed }
+
+// endCall passes the outcome of a ticket to its window, once.
+func (t *Ticket[T]) endCall() {
+	if t.window != nil {
+		t.window.Finish(t.call, time.Now(), !t.Answered)
+		t.window = nil
+	}
+}
