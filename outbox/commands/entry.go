@@ -72,7 +72,7 @@ type entry struct {
 // turn describes what a command may do with its worker.
 type turn struct {
 	lane   *fair.Lane[*chain]
-	ticket *fair.Ticket[*chain] // guarded by scheduler.mu
+	ticket *fair.Ticket[*chain]
 	// admitted means that its handler may be called. Otherwise it can only be settled.
 	admitted bool
 	// limited means that each attempt needs a turn of its own.
@@ -81,6 +81,14 @@ type turn struct {
 	claimed, cancelled bool
 	// answered is set if the handler has succeeded or refused.
 	answered bool
+}
+
+// sagaRowAge returns how old the row of a starting command may be. Calls on places wait longer, and by the thousand.
+func (e *entry) sagaRowAge() time.Duration {
+	if e.turn.ticket.Placed {
+		return patience
+	}
+	return maxSagaRowAge
 }
 
 // claimed reports whether the command has a row that this process has claimed. The caller holds scheduler.mu.

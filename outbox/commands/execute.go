@@ -63,7 +63,7 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 		return d.finalize(ctx, e.command, invalidResult(e)) // another process may have decoded and run it
 	}
 	resent := e.sagaRow != nil && e.sagaRow.resent // another copy may have just succeeded
-	if e.fromSaga && (resent || time.Since(e.sagaReadAt) > maxSagaRowAge) {
+	if e.fromSaga && (resent || time.Since(e.sagaReadAt) > e.sagaRowAge()) {
 		if err := d.loadSagaRows(ctx, []*entry{e}); err != nil {
 			return result{}, err
 		}

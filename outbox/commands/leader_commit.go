@@ -12,8 +12,12 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// commitEvery spaces the commits during a backlog, so that each stores more results.
-const commitEvery = 4 * time.Millisecond
+const (
+	// commitEvery spaces the commits during a backlog, so that each stores more results.
+	commitEvery = 4 * time.Millisecond
+	// A commit without results waits for visitPause per running command, because preparing it visits them all.
+	visitPause = 20 * time.Microsecond
+)
 
 // leaderCommit is what one commit of the leader stores.
 type leaderCommit struct {
@@ -27,16 +31,24 @@ type leaderCommit struct {
 	to, read          lease.Progress
 }
 
-// prepareCommit collects the next commit. It reports false if that should wait for more results.
-func (l *leader) prepareCommit() (c leaderCommit, ok bool) {
+// prepareCommit collects the next commit. If that should wait for more results, it returns for how long.
+func (l *leader) prepareCommit() (c leaderCommit, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.finished, c.leaving = l.take(false)
 	stopping, running := l.held.Err() != nil, l.started
 	backlog := running > 0 && l.buffered > running+len(c.finished)+len(c.leaving)
-	if n := len(c.finished); backlog && !stopping && n > 0 && n < l.cfg.BatchSize/2 && time.Since(l.lastCommit) < commitEvery {
-		return c, false
+	switch n := len(c.finished); {
+	case stopping:
+	case n+len(c.leaving) == 0:
+		wait = time.Until(l.preparedAt.Add(time.Duration(running) * visitPause))
+	case backlog && n > 0 && n < l.cfg.BatchSize/2:
+		wait = time.Until(l.lastCommit.Add(commitEvery))
 	}
+	if wait > 0 {
+		return c, wait
+	}
+	l.preparedAt = time.Now()
 	now := l.clock.now()
 	var unfinished []eventstore.Mark
 	for e := range l.entries {
@@ -66,16 +78,16 @@ func (l *leader) prepareCommit() (c leaderCommit, ok bool) {
 	c.read = l.read
 	// The last commits of a lease term advance each partition separately, so that the next leader reads less again.
 	c.to = l.term.Before(l.read, unfinished, stopping)
-	return c, true
+	return c, 0
 }
 
 // commit stores the results, their replies, the commands that have to wait and the checkpoint in one transaction. It
 // returns how long it will have nothing to do, unless something happens.
 func (l *leader) commit() (pause time.Duration, err error) {
 	began, beganAt := time.Now(), l.clock.now()
-	c, ok := l.prepareCommit()
-	if !ok {
-		return time.Until(l.lastCommit.Add(commitEvery)), nil
+	c, wait := l.prepareCommit()
+	if wait > 0 {
+		return wait, nil
 	}
 	plan, arrivals := newCommitPlan(l.Dispatcher, c.finished), queue.Arrivals{}
 	plan.addWaiting(c.leaving)

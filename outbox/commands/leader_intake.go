@@ -66,12 +66,13 @@ func (in *intake) count(e *entry, n int) {
 	}
 }
 
-func (in *intake) crowded() bool {
-	return in.buffered-in.started >= maxBuffered/2 || in.bufferedBytes >= maxBufferedBytes/2
+// holds reports whether the commands that do not run exceed a part of the limits. Each place allows for more of them.
+func (l *leader) holds(part float64) bool {
+	return float64(l.buffered-l.started-l.cfg.places) >= part*maxBuffered || float64(l.bufferedBytes) >= part*maxBufferedBytes
 }
-func (in *intake) full() bool {
-	return in.buffered-in.started >= maxBuffered || in.bufferedBytes >= maxBufferedBytes
-}
+
+func (l *leader) crowded() bool { return l.holds(0.5) }
+func (l *leader) full() bool    { return l.holds(1) }
 
 // divert sends the later commands of a chain's key to the table too. The caller holds mu.
 func (l *leader) divert(c *chain) {

@@ -21,6 +21,9 @@ const (
 	linger = 200 * time.Millisecond
 	// A command that has run for claimAfter gets a claimed row, so that the checkpoint can pass it.
 	claimAfter = time.Second
+	// Both times are at least patience for a type that has earned places. Its calls end in waves, and the table would
+	// double their cost.
+	patience = 3 * time.Second
 	// reviewEvery is how often the commands in memory are checked against these times.
 	reviewEvery = 20 * time.Millisecond
 
@@ -261,10 +264,15 @@ func (s *scheduler) schedule() {
 	if len(s.chains) == 0 {
 		return
 	}
-	if at := time.Now().Add(min(max(wait, 0), reviewEvery)); s.timerAt.IsZero() || at.Before(s.timerAt) {
+	if at := time.Now().Add(min(max(wait, 0), s.reviewInterval())); s.timerAt.IsZero() || at.Before(s.timerAt) {
 		s.timerAt = at
 		s.timer.Reset(time.Until(at))
 	}
+}
+
+// reviewInterval grows with the commands in memory, because a review visits them all.
+func (s *scheduler) reviewInterval() time.Duration {
+	return min(reviewEvery*time.Duration(1+len(s.chains)/1000), max(s.cfg.Lease/20, reviewEvery))
 }
 
 // review moves the commands that make no progress to the table, and stops those whose claims or limits expire.
@@ -275,8 +283,11 @@ func (s *scheduler) review() {
 	now := s.clock.now()
 	for c := range s.chains {
 		e, age := c.entries[0], time.Since(c.since)
-		if e.claimed() && e.stop != nil && time.Until(e.claimedUntil) < reviewEvery || s.hasLostPlace(e) {
+		if e.claimed() && e.stop != nil && time.Until(e.claimedUntil) < s.reviewInterval() || s.hasLostPlace(e) {
 			e.stop()
+		}
+		if age < patience && !e.claimed() && s.board.HasPlaces(e.command.Type) {
+			age = 0
 		}
 		stuck := age > linger
 		if !e.claimed() {

@@ -41,7 +41,7 @@ type Window struct {
 	usual           time.Duration // 0 until a round has measured it
 	round           round
 	latency         time.Duration // of the last round
-	restartAt       time.Time     // zero unless that was doubtful
+	restartAt       time.Time     // zero unless that was doubtful, and work has waited
 	pause           time.Duration
 	pausedUntil     time.Time
 	baseMemory      uint64
@@ -131,7 +131,7 @@ func (w *Window) endRound(now time.Time) {
 	w.usual = min(w.usual, (w.usual+latency)/2)
 	slowdown := float64(latency) / float64(max(w.usual, 1))
 	w.latency = latency
-	if slowdown <= doubtful {
+	if slowdown <= doubtful || !r.wanted {
 		w.restartAt = time.Time{}
 	} else if w.restartAt.IsZero() {
 		w.restartAt = w.nextPeriod(now)
@@ -177,9 +177,9 @@ func (w *Window) nextPeriod(now time.Time) time.Time {
 	return now.Truncate(length).Add(length)
 }
 
-// restart gives up all places, and measures the usual latency again once their calls have ended.
+// restart gives up three quarters of the places, and measures the usual latency again once their calls have ended.
 func (w *Window) restart(now time.Time) {
-	w.places, w.usual, w.restartAt = 0, 0, time.Time{}
+	w.places, w.usual, w.restartAt = w.places/4, 0, time.Time{}
 	w.round = round{number: w.round.number + 1, notBefore: now.Add(w.latency)}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// resultTimeout is how long a dispatcher waits for a [resultReceiver] before it sends a reply instead.
+// resultTimeout is how long a transaction of a [resultReceiver] may take before dispatchers send replies instead.
 const resultTimeout = time.Second
 
 // resultReceiver applies the results of successful calls that a dispatcher in this process hands over. That saves the
@@ -66,18 +66,21 @@ func (sg *Saga) receiveResults(ctx context.Context) {
 
 // receive implements [stage.Receiver].
 func (r *resultReceiver) receive(ctx context.Context, result stage.Result) bool {
-	timeout := r.pool.Load().Latency.Extend(resultTimeout)
-	if began := r.began.Load(); began != nil && time.Since(*began) > timeout {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
 	o := &resultOffer{result, make(chan bool, 1)}
-	for offers := r.offers; ; offers = nil {
+	for offers := r.offers; ; {
+		left := r.pool.Load().Latency.Extend(resultTimeout)
+		if began := r.began.Load(); began != nil {
+			left -= time.Since(*began)
+		}
+		if left <= 0 {
+			return false
+		}
 		select {
 		case offers <- o:
+			offers = nil
 		case committed := <-o.committed:
 			return committed
+		case <-time.After(left): // a queue that moves is cheaper than a reply
 		case <-r.stopped:
 			return false
 		case <-ctx.Done():

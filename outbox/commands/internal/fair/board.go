@@ -189,6 +189,8 @@ type Ticket[T comparable] struct {
 	Line *Line[T]
 	// Limited is set if every attempt needs a ticket of its own.
 	Limited bool
+	// Placed is set if the command has a place instead of a worker.
+	Placed bool
 	// Answered is set by the holder if the handler has succeeded or refused.
 	Answered bool
 	// StartedAt is a time of Config.Now.
@@ -201,7 +203,6 @@ type Ticket[T comparable] struct {
 	key    string
 	seat   *limits.Seat
 	began  time.Time
-	placed bool
 	window *headroom.Window // nil once it knows the outcome of call
 	call   headroom.Call
 }
@@ -252,9 +253,9 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 
 func (b *Board[T]) start(l *Line[T], seat *limits.Seat) Ticket[T] {
 	lane := l.Lane
-	ticket := Ticket[T]{Line: l, Limited: seat != nil, seat: seat, began: time.Now(), placed: b.hasPlace(l)}
+	ticket := Ticket[T]{Line: l, Limited: seat != nil, seat: seat, began: time.Now(), Placed: b.hasPlace(l)}
 	lane.UsedAt = ticket.began
-	b.count(l, ticket.placed, 1)
+	b.count(l, ticket.Placed, 1)
 	if l.Kind == queue.Check {
 		return ticket
 	}
@@ -295,7 +296,7 @@ const quickCommand = 100 * time.Millisecond
 // Finish frees the worker of a ticket.
 func (b *Board[T]) Finish(t Ticket[T]) {
 	t.endCall()
-	b.count(t.Line, t.placed, -1)
+	b.count(t.Line, t.Placed, -1)
 	if t.Receiver != nil {
 		b.finishReceiver(t)
 	}

@@ -4,6 +4,6 @@ package fair
 // keeps its lane in use. Call reclaim before [Board.Finish].
 func (b *Board[T]) Lend(t *Ticket[T]) (reclaim func()) {
 	t.endCall()
-	b.occupy(t.Line.Lane, t.placed, -1)
-	return func() { b.occupy(t.Line.Lane, t.placed, 1) }
+	b.occupy(t.Line.Lane, t.Placed, -1)
+	return func() { b.occupy(t.Line.Lane, t.Placed, 1) }
 }

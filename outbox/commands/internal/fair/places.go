@@ -36,6 +36,12 @@ func (b *Board[T]) Places() (n int) {
 	return min(n, b.cfg.Places)
 }
 
+// HasPlaces reports whether a type has earned places that it may use.
+func (b *Board[T]) HasPlaces(commandType string) bool {
+	t := b.types[commandType]
+	return t != nil && t.window != nil && !b.WorkersOnly && t.window.Places() > 0
+}
+
 // Placed returns the number of places in use.
 func (b *Board[T]) Placed() int { return b.placed }
 
