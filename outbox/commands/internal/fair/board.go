@@ -181,9 +181,6 @@ func (b *Board[T]) Remove(l *Line[T], item T) {
 	}
 }
 
-// Busy returns the number of workers in use.
-func (b *Board[T]) Busy() int { return b.busy }
-
 // Ticket is the right to run a command. Pass it to [Board.Finish].
 type Ticket[T comparable] struct {
 	Line *Line[T]

@@ -67,7 +67,7 @@ func TestTypeThatHangsForAllTenantsLeavesSpareWorkers(t *testing.T) {
 		w.send(w.line("charge", fmt.Sprint("tenant", n), queue.Normal), 100)
 	}
 	if w.send(w.line("post", "tenant0", queue.Normal), 1) != 1 {
-		t.Errorf("another type found no worker, with %d busy", w.Busy())
+		t.Errorf("another type found no worker, with %d busy", w.busy)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestFreedWorkerGoesToWhoeverUsesFewer(t *testing.T) {
 			w.send(line, 0)
 		}
 		if line.Lane.running < 4 {
-			t.Errorf("the other %s has %d of %d workers, want half", name, line.Lane.running, w.Busy())
+			t.Errorf("the other %s has %d of %d workers, want half", name, line.Lane.running, w.busy)
 		}
 	}
 }
@@ -116,8 +116,8 @@ func TestPlanSharesFreeWorkersAndChangesNothing(t *testing.T) {
 		for _, want := range wants {
 			keys[want.Tenant] += want.Keys
 		}
-		if fmt.Sprint(keys) != "map[a:2 b:4]" || wait != time.Minute || w.Busy() != 2 {
-			t.Errorf("got %v, a wait of %v and %d busy workers, want 2 for a, 4 for b, a minute and 2", keys, wait, w.Busy())
+		if fmt.Sprint(keys) != "map[a:2 b:4]" || wait != time.Minute || w.busy != 2 {
+			t.Errorf("got %v, a wait of %v and %d busy workers, want 2 for a, 4 for b, a minute and 2", keys, wait, w.busy)
 		}
 	}
 }

@@ -16,7 +16,7 @@ func TestLentWorkerRunsAnotherCommand(t *testing.T) {
 	}
 	reclaim()
 	w.Finish(w.running[0])
-	if got := w.send(line, 0); got != 0 || w.Busy() != 2 {
-		t.Errorf("%d more commands started and %d workers are busy, want 0 and 2", got, w.Busy())
+	if got := w.send(line, 0); got != 0 || w.busy != 2 {
+		t.Errorf("%d more commands started and %d workers are busy, want 0 and 2", got, w.busy)
 	}
 }
