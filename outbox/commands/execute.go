@@ -22,7 +22,6 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/commands/internal/watch"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -204,7 +203,7 @@ func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeo
 	var reply bus.Reply
 	var dispatchErr error
 	var decided atomic.Bool // set by the handler's return or by its abandonment, whichever is first
-	began, label, locks := time.Now(), callLabel{c.Type, c.ID, e}, watch.Locks(ctx, d.conns, d.schema, timeout)
+	began, label, locks := time.Now(), callLabel{c.Type, c.ID, e}, d.locks.Watch(ctx, timeout)
 	c.ID = wire.SenderID(tenancy.Worker(ctx), c)
 	err := d.calls.Call(ctx, label, timeout, func(ctx context.Context) error {
 		select {

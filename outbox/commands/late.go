@@ -100,16 +100,21 @@ func (d *Dispatcher) mayReopen(ctx context.Context, tenant string, err error) bo
 }
 
 // finishLateReports runs at shutdown. It reports the handlers that still run, because the process may exit before they
-// return, and waits briefly for all reports.
+// return, and waits for all reports while they advance.
 func (d *Dispatcher) finishLateReports(ctx context.Context) {
 	for _, h := range d.calls.Hung() {
 		if e := h.Label.entry; e != nil {
 			d.reportLate(lateReturn{of: e, result: unknownLateResult})
 		}
 	}
-	ctx, cancel := d.latency.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	for d.reporting.Load() > 0 && backoff.Sleep(ctx, time.Millisecond) {
+	for left := d.reporting.Load(); left > 0; left = d.reporting.Load() {
+		step, cancel := d.latency.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+		for d.reporting.Load() >= left && backoff.Sleep(step, time.Millisecond) {
+		}
+		stalled := step.Err() != nil
+		if cancel(); stalled {
+			return
+		}
 	}
 }
 

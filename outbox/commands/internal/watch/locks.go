@@ -11,28 +11,45 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// LockWatch finds out whether a call ran out of time because of another session's lock. It samples while the call runs,
-// because a wait leaves no trace once it is cancelled. A call that ends within a quarter of its time costs no query.
-type LockWatch struct {
-	conns    *service.Pool
-	schema   string
-	deadline time.Time
-	timer    *time.Timer
-	cancel   context.CancelFunc
-	done     chan struct{} // closed when sampling has ended, if it began
+// Locks samples the locks of a store. Its watches share their queries, because thousands of calls can be slow at once.
+type Locks struct {
+	conns  *service.Pool
+	schema string
 
+	turn    chan struct{} // a lock for the following fields
+	last    lockSample
+	takenAt time.Time // before the query
+}
+
+type lockSample struct {
 	tableLocked bool // a table of the store was locked against writes
 	waited      bool // a session waited for a lock of any kind
 }
 
-// Locks starts to watch a call that may take timeout. The caller must call Stop.
-func Locks(ctx context.Context, conns *service.Pool, schema string, timeout time.Duration) *LockWatch {
-	w := &LockWatch{conns: conns, schema: schema, deadline: time.Now().Add(timeout), done: make(chan struct{})}
+// NewLocks returns the sampler of a store.
+func NewLocks(conns *service.Pool, schema string) *Locks {
+	return &Locks{conns: conns, schema: schema, turn: make(chan struct{}, 1)}
+}
+
+// LockWatch finds out whether a call ran out of time because of another session's lock. It samples while the call runs,
+// because a wait leaves no trace once it is cancelled. A call that ends within a quarter of its time costs no query.
+type LockWatch struct {
+	locks    *Locks
+	deadline time.Time
+	timer    *time.Timer
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when sampling has ended, if it began
+	lockSample
+}
+
+// Watch starts to watch a call that may take timeout. The caller must call Stop.
+func (l *Locks) Watch(ctx context.Context, timeout time.Duration) *LockWatch {
+	w := &LockWatch{locks: l, deadline: time.Now().Add(timeout), done: make(chan struct{})}
 	ctx, w.cancel = context.WithCancel(ctx)
 	w.timer = time.AfterFunc(timeout/4, func() {
 		defer close(w.done)
-		for w.sample(ctx); backoff.Sleep(ctx, max(timeout/8, backoff.DefaultMin)); {
-			w.sample(ctx)
+		for w.sample(ctx, timeout/16); backoff.Sleep(ctx, max(timeout/8, backoff.DefaultMin)); {
+			w.sample(ctx, timeout/16)
 		}
 	})
 	return w
@@ -51,21 +68,33 @@ func (w *LockWatch) Stop(ctx context.Context, err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) || time.Now().Before(w.deadline) {
 		return err
 	}
-	w.sample(ctx)
+	w.sample(ctx, time.Since(w.deadline))
 	if w.tableLocked || w.waited && outage.Interrupted(err) {
 		return outage.Mark(fmt.Errorf("another session's lock blocks the store (see pg_locks): %w", err))
 	}
 	return err
 }
 
-// sample records the current locks. A failed query is no evidence of a lock, and is ignored.
-func (w *LockWatch) sample(ctx context.Context) {
-	ctx, cancel := w.conns.Latency.WithTimeout(ctx, 5*time.Second)
+// sample records the locks as they were at most maxAge ago. A failed query is no evidence of a lock, and is ignored.
+func (w *LockWatch) sample(ctx context.Context, maxAge time.Duration) {
+	l, since := w.locks, time.Now().Add(-maxAge)
+	ctx, cancel := l.conns.Latency.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	var tableLocked, waited bool
-	if w.conns.Background.QueryRow(ctx, locksSQL, w.schema).Scan(&tableLocked, &waited) == nil {
-		w.tableLocked, w.waited = w.tableLocked || tableLocked, w.waited || waited
+	select {
+	case l.turn <- struct{}{}:
+		defer func() { <-l.turn }()
+	case <-ctx.Done():
+		return
 	}
+	if l.takenAt.Before(since) {
+		var s lockSample
+		began := time.Now()
+		if l.conns.Background.QueryRow(ctx, locksSQL, l.schema).Scan(&s.tableLocked, &s.waited) != nil {
+			return
+		}
+		l.last, l.takenAt = s, began
+	}
+	w.tableLocked, w.waited = w.tableLocked || l.last.tableLocked, w.waited || l.last.waited
 }
 
 // locksSQL includes table locks that are only requested, because writers queue behind them. A wait for a row names no
