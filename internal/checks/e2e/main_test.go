@@ -16,6 +16,8 @@ func TestMain(m *testing.M) {
 			return runCampusChild(ctx, w)
 		case historyRole:
 			return runHistoryChild(ctx, w)
+		case slowCheckoutRole:
+			return runSlowCheckoutChild(ctx, w)
 		case "deleter":
 			return runDeleter(ctx, w)
 		}
