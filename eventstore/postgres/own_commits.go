@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -128,9 +127,6 @@ func commitOf(plans []*plan, h logtail.Hint) logtail.Commit {
 			}
 		}
 	}
-	slices.SortFunc(c.Events, func(a, b eventstore.RecordedEvent) int { return a.Position.Compare(b.Position) })
-	slices.SortFunc(c.Messages, func(a, b eventstore.OutboxMessage) int {
-		return cmp.Or(a.Position.Compare(b.Position), cmp.Compare(a.Topic, b.Topic))
-	})
+	sortCommit(c)
 	return c
 }

@@ -214,6 +214,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load
 	s.tail.Final = s.raiseHead
+	s.tail.ReadCommits = s.readCommits
 	s.tail.Demands.Interval = cfg.ViewInterval
 	s.tail.Demands.Expect = s.expect
 	s.tail.Demands.Known = s.tail.Known

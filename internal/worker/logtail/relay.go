@@ -14,8 +14,8 @@ func FollowOutbox(ctx context.Context, pace *demand.Pace, publishes Partitions) 
 	return context.WithValue(ctx, followerKey{}, &follower{pace: pace, relays: true, publishes: publishes})
 }
 
-// ReadOutbox serves a relay from the commits of this process if they directly follow its position. Otherwise it calls
-// read, and says whether ctx comes from [FollowOutbox].
+// ReadOutbox serves a relay from the commits in memory if they directly follow its position. Otherwise it calls read, and
+// says whether ctx comes from [FollowOutbox].
 func (t *Tail) ReadOutbox(ctx context.Context, q eventstore.OutboxQuery, read func(relay bool) (eventstore.OutboxPage, error)) (eventstore.OutboxPage, error) {
 	r := t.anyFollowerOf(ctx)
 	whole := eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: q.After, Limit: q.Limit, PageBytes: q.PageBytes}
@@ -24,7 +24,7 @@ func (t *Tail) ReadOutbox(ctx context.Context, q eventstore.OutboxQuery, read fu
 	}
 	var err error
 	head := t.Head()
-	page := t.ownPage(r, q)
+	page := t.ownPage(ctx, r, q)
 	if page.Through == q.After {
 		page, err = read(true)
 	} else {
@@ -38,15 +38,24 @@ func (t *Tail) ReadOutbox(ctx context.Context, q eventstore.OutboxQuery, read fu
 }
 
 // ownPage returns a page that is not full. It ends at q.After if no commit in memory can begin it.
-func (t *Tail) ownPage(r *follower, q eventstore.OutboxQuery) eventstore.OutboxPage {
+func (t *Tail) ownPage(ctx context.Context, r *follower, q eventstore.OutboxQuery) eventstore.OutboxPage {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r.setFilter(noEvents, "") {
 		t.reset(noEvents)
 	}
 	page := eventstore.OutboxPage{Through: q.After}
-	own, size := &t.buffer.own, 0
-	own.trim()
+	b := t.buffer
+	b.own.trim()
+	if b.own.after(q.After.Ordinal()) == nil {
+		if !t.fetchCommits(ctx, b, q.After.Ordinal()) {
+			return page
+		}
+		before := b.through
+		t.takeOwn(b)
+		t.wakeForRows(b, before)
+	}
+	own, size := &b.own, 0
 	for c := own.after(q.After.Ordinal()); c != nil && c.After <= t.Head(); c = own.after(c.Last) {
 		size += c.bytes
 		if len(page.Messages)+len(c.Messages) >= q.Limit || q.PageBytes > 0 && size >= q.PageBytes {

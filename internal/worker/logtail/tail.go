@@ -34,6 +34,9 @@ type Tail struct {
 	Read func(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error)
 	// ReadWithRows is Read that also reads outbox rows. It is called once a follower has called [Tail.ReadTopic].
 	ReadWithRows func(ctx context.Context, after int64, f eventstore.Filter, limit int, q RowQuery) (eventstore.Page, Rows, error)
+	// ReadCommits returns all rows after a final position, and raises the safe head over them. It reports false unless they
+	// have consecutive positions, and at most [MaxFetched]. It may be nil.
+	ReadCommits func(ctx context.Context, after int64) (Commit, bool)
 	// Head returns the latest known safe head without a query.
 	Head func() int64
 	// Final raises the safe head over a [Commit]. It must not call the Tail.
@@ -45,6 +48,7 @@ type Tail struct {
 	buffer   *buffer    // nil before the first follower
 	sleepers map[*sleeper]struct{}
 	scout    *sleeper // see Wait
+	commits  commitFetches
 	news
 }
 
@@ -204,16 +208,36 @@ func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 		}
 		return ctx.Err()
 	}
+	after, takesCommits := b.through, b.atRest()
 	b.fetching = make(chan struct{})
 	b.fetchedAt = time.Now()
-	after, head := b.through, t.Head()
-	t.mu.Unlock()
-	page, rows, err := t.readAfter(ctx, b, limit)
-	t.mu.Lock()
+	var err error
+	if takesCommits && t.fetchCommits(ctx, b, after) {
+		b.cut = false
+	} else {
+		err = t.fetchPage(ctx, b, limit)
+	}
 	close(b.fetching)
 	b.fetching = nil
 	if err != nil {
 		t.reset(b.filter)
+		return err
+	}
+	if b == t.buffer {
+		t.takeOwn(b)
+		t.wakeForRows(b, after)
+		b.own.trim()
+	}
+	return nil
+}
+
+// fetchPage adds the next page to b. It releases t.mu meanwhile.
+func (t *Tail) fetchPage(ctx context.Context, b *buffer, limit int) error {
+	after, head := b.through, t.Head()
+	t.mu.Unlock()
+	page, rows, err := t.readAfter(ctx, b, limit)
+	t.mu.Lock()
+	if err != nil {
 		return err
 	}
 	b.add(page)
@@ -221,11 +245,6 @@ func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 		b.rows.add(rows, b.through)
 	}
 	b.cut = b.through < head || pagesize.Full(page.Events, limit)
-	if b == t.buffer {
-		t.takeOwn(b)
-		t.wakeForRows(b, after)
-		b.own.trim()
-	}
 	return nil
 }
 
