@@ -93,13 +93,27 @@ var (
 // maxGrowth bounds a latency or the heap, divided by the release's.
 const maxGrowth = 1.1
 
-// Measure returns the usage per command.
+// maxSecondProcess bounds the database time with two processes, divided by that with one.
+const maxSecondProcess = 1.3
+
+// Measure returns the usage per command. It compares two processes with one.
 func (c Case) Measure(ctx context.Context, rig Rig) ([]Result, error) {
-	trials, err := c.try(ctx, rig)
+	var baselines []*deployment
+	if c.layout == twoProcesses {
+		baselines = append(baselines, &deployment{name: "one process", binary: rig.Own})
+	}
+	trials, err := c.try(ctx, rig, baselines...)
 	if err != nil {
 		return nil, err
 	}
-	return c.results(trials[0]), nil
+	results := c.results(trials[0])
+	for i, d := range baselines {
+		results = append(results, Result{
+			Name: "database time ÷ one process, " + c.name, Against: d.name, Bound: maxSecondProcess,
+			Rounds: ratios(trials[0], trials[i+1], processorTime),
+		})
+	}
+	return results, nil
 }
 
 // Compare is like Measure, and also compares with hand-written pgx and with the release.
