@@ -113,7 +113,12 @@ func TestFanoutReadsEachEventOnce(t *testing.T) {
 	f := newFleet(t)
 	f.start(Config{})
 	f.waitForAllCheckpoints(f.append("first", "v"))
-	_, before, _ := f.count("bytes_before")
+	rowsRead := func() int64 {
+		_, inPages, _ := f.count("bytes_before")
+		_, inCommits, _ := f.count("SELECT e.last_position, e.topic")
+		return inPages + inCommits
+	}
+	before := rowsRead()
 	reader := f.store
 	f.store = livetest.Store(t, f.pool, postgres.Config{}) // the reader's own commits would need no read
 	for range 5 {
@@ -122,7 +127,7 @@ func TestFanoutReadsEachEventOnce(t *testing.T) {
 		reader.Wake()
 		f.waitForAllCheckpoints(last)
 	}
-	if _, rows, _ := f.count("bytes_before"); rows-before != 5*4 {
+	if rows := rowsRead(); rows-before != 5*4 {
 		t.Errorf("got %d rows read, want 20", rows-before)
 	}
 }
