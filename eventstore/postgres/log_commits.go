@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -28,21 +29,14 @@ func (s *Store) readCommits(ctx context.Context, after int64) (logtail.Commit, b
 	if !s.prepares(p) {
 		return logtail.Commit{}, false
 	}
-	var (
-		rows    []logtail.Row
-		cleaned int64
-	)
+	var rows []logtail.Row
 	p.add(s.sql.beforeNews, nil, after, upTo, "force_generic_plan")
 	p.add(sql, func(result pgx.Rows) (err error) {
 		rows, err = collectCommitRows(result)
 		return err
-	}, after, from, maxCommitRows)
-	p.add(s.sql.afterNews, func(result pgx.Rows) (err error) {
-		cleaned, err = pgx.CollectOneRow(result, pgx.RowTo[int64])
-		return err
-	}, after, upTo)
+	}, after, upTo, from, maxCommitRows)
 	known, hints, wakeUps := s.head.highest.Load(), s.tail.BeginReading(), int64(s.wake.Generation())
-	if err := s.run(ctx, p); err != nil || cleaned > after || len(rows) == maxCommitRows {
+	if err := s.run(ctx, p); err != nil || len(rows) == maxCommitRows {
 		return logtail.Commit{}, false
 	}
 	c, ok := commitOfRows(after, rows)
@@ -113,16 +107,17 @@ func sortCommit(c logtail.Commit) {
 	})
 }
 
-// commitsSQL reads the events and the outbox rows that end after $1, in one snapshot. No such row begins before $2. An event
-// has no topic, and a message with its own payload has the version 0.
+// commitsSQL reads the events and the outbox rows that end after $1, in one snapshot. No such row begins before $3. An event
+// has no topic, and a message with its own payload has the version 0. The last limit has the second check of
+// [pipeline.addRead], and gives no rows if messages after $1 were cleaned. A missing event needs no check, because it is a gap.
 var commitsSQL = `
 (SELECT e.position, '' COLLATE "C", ` + eventlog.CappedColumns("8192") + `
-   FROM {schema}.events e WHERE e.position > $1::bigint /*bound e.position*/ ORDER BY e.position LIMIT $3)
+   FROM {schema}.events e WHERE e.position > $1::bigint /*bound e.position*/ ORDER BY e.position LIMIT $4)
 UNION ALL
 (SELECT e.last_position, e.topic, e.first_position, coalesce(e.from_version, 0), e.recorded_at, coalesce(e.id, '00000000-0000-0000-0000-000000000000'),
         e.partition, e.schema_version, e.flags, coalesce(e.stream_id, ''), e.key, e.type, e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor,
         CASE WHEN octet_length(e.headers) <= 8192 THEN e.headers END,
-        CASE WHEN e.data IS NULL THEN '' WHEN octet_length(e.data) + octet_length(e.headers) <= 8192 THEN e.data END
-   FROM {schema}.outbox e WHERE e.first_position >= $2::bigint AND e.last_position > $1::bigint /*bound e.first_position*/
-  ORDER BY e.first_position LIMIT $3)
-LIMIT $3`
+        CASE WHEN e.data IS NULL THEN '' WHEN ` + pagesize.EventSize + ` <= 8192 THEN e.data END
+   FROM {schema}.outbox e WHERE e.first_position >= $3::bigint AND e.last_position > $1::bigint /*bound e.first_position*/
+  ORDER BY e.first_position LIMIT $4)
+LIMIT CASE WHEN (` + afterNewsSQL + `) <= $1::bigint THEN $4::bigint ELSE 0 END`

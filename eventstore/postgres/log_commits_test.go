@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -110,6 +111,17 @@ func TestCommitsOfAnotherProcessTakeOneReadWithoutTheSafeHead(t *testing.T) {
 		if all, heads = p.counts.all.Load()-all, p.counts.heads.Load()-heads; all != 1 || heads != 0 {
 			t.Errorf("%s: %d round trips and %d queries of the safe head, want 1 and 0", name, all, heads)
 		}
+	}
+}
+
+func TestCommitsOfAnotherProcessNeedTheirOutbox(t *testing.T) {
+	t.Parallel()
+	p := newTwoProcesses(t)
+	mustAppend(t, p.writer, p.order("a", newEvent("1")))
+	mustExec(t, p.pool, `ALTER TABLE daybook.outbox DETACH PARTITION daybook.outbox_1`)
+	p.reader.Wake()
+	if page, err := p.reader.Outbox().ReadPage(p.relay, p.relayQuery()); !errors.Is(err, eventstore.ErrHistory) {
+		t.Errorf("got a page through %s and the error %v, want ErrHistory", page.Through, err)
 	}
 }
 

@@ -20,21 +20,28 @@ type commitFetches struct {
 	skips, nextSkips int
 }
 
+func (f *commitFetches) forget(call chan struct{}) {
+	if f.running == call {
+		f.running = nil
+	}
+}
+
 // fetchCommits reads the few commits that were announced after a position, and remembers them like a commit of this
 // process. One query thus serves the relay and all consumers. It reports whether b has a commit that follows the
 // position. The caller holds t.mu, which is released meanwhile.
 func (t *Tail) fetchCommits(ctx context.Context, b *buffer, after int64) bool {
+	if t.ReadCommits == nil || after > t.Head() || !t.anyAfter(after) || t.end-after > MaxFetched {
+		return false
+	}
 	f := &t.commits
 	if running := f.running; running != nil {
 		t.mu.Unlock()
 		backoff.SleepOrWake(ctx, fetchTimeout, running)
 		t.mu.Lock()
+		f.forget(running) // its connection may hang
 		if b.own.after(after) != nil {
 			return b == t.buffer
 		}
-	}
-	if t.ReadCommits == nil || after > t.Head() || !t.anyAfter(after) || t.end-after > MaxFetched {
-		return false
 	}
 	if f.skips > 0 {
 		f.skips--
@@ -46,9 +53,7 @@ func (t *Tail) fetchCommits(ctx context.Context, b *buffer, after int64) bool {
 	t.mu.Unlock()
 	c, ok := t.ReadCommits(ctx, after)
 	t.mu.Lock()
-	if f.running == done {
-		f.running = nil
-	}
+	f.forget(done)
 	if !ok {
 		f.skips = f.nextSkips
 		f.nextSkips = min(2*f.nextSkips+1, maxSkips)
