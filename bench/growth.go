@@ -93,7 +93,7 @@ func spreadFigures(ctx context.Context, e *env) ([]figure, error) {
 	const against = "the same events in 3 table partitions"
 	return []figure{
 		newFigure("growth", "repeated load of a stream spread over 200 table partitions", "", against, 0.25, true, divide(rates[1], rates[0])),
-		newFigure("growth", "first load of such a stream in a process", "", against, 0.04, true, divide(firstRates[1], firstRates[0])),
+		newFigure("growth", "first load of such a stream in a process", "", against, 0.3, true, divide(firstRates[1], firstRates[0])),
 	}, nil
 }
 
