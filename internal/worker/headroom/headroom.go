@@ -83,6 +83,9 @@ func (w *Window) Want() {
 func (w *Window) Start(now time.Time) Call {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.running == 0 && now.Sub(w.restartAt) > w.latency { // it was idle when the period began, so it slowed nobody
+		w.restartAt = time.Time{}
+	}
 	if !w.restartAt.IsZero() && !now.Before(w.restartAt) {
 		w.restart(now)
 	}
