@@ -7,10 +7,12 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -31,9 +33,9 @@ type Event[E any] = eventstore.Event[E]
 // maxKeys limits the rows that one event may change in one view. This bounds the memory and the locks of a batch.
 const maxKeys = 1000
 
-// Fold applies the events of one Go type to the rows of a [View]. Create one with [On] or [OnEach], or those of an
-// aggregate with [StateOf] or [OnAll]. Its functions must be pure, because they run again when a batch is retried or
-// the log is replayed.
+// Fold applies the events of one Go type to the rows of a [View]. Create one with [Of], [By], [On] or [OnEach], or
+// those of an aggregate with [StateOf] or [OnAll]. Its functions must be pure, because they run again when a batch is
+// retried or the log is replayed.
 type Fold[K comparable, S any] struct {
 	_       [0]func(K, S) // forbids comparisons, and conversions to a Fold of other types
 	untyped *untypedFold
@@ -48,6 +50,8 @@ type untypedFold struct {
 	keys func(d *decoded) any
 	// apply folds an event into a *S. key is the K that keys has returned, or nil.
 	apply func(d *decoded, key, state any)
+	// keyNeeds and needs are the parts of an event that key or keys, and apply read. A rebuild may lack the others.
+	keyNeeds, needs eventlog.Needs
 
 	// Only [StateOf] and [OnAll] set the remaining fields.
 	category string // the fold skips the streams of other categories
@@ -56,13 +60,17 @@ type untypedFold struct {
 	err      error // an argument was invalid, and no other field is set
 }
 
-// newFold returns the core of [On]. nilEvent is a nil *E, and keyFunc is the application's key function.
-func newFold(nilEvent, keyFunc any, key func(*decoded, any), apply func(*decoded, any, any)) *untypedFold {
+// wholeEvent is what a function needs that receives an [Event].
+const wholeEvent = eventlog.NeedsAll &^ eventlog.NeedsPartition
+
+// newFold returns the core of [By] and [On]. nilEvent is a nil *E, and keyFunc is the application's key function.
+func newFold(nilEvent, keyFunc any, keyNeeds, needs eventlog.Needs, key func(*decoded, any), apply func(*decoded, any, any)) *untypedFold {
 	kind := viewcheck.KindOf(keyFunc, reflect.TypeFor[untypedFold]().PkgPath())
+	f := &untypedFold{event: reflect.TypeOf(nilEvent).Elem(), kind: kind, key: key, apply: apply, keyNeeds: keyNeeds, needs: needs}
 	if kind == viewcheck.StreamID { // saves building an Event
-		key = storeStreamID
+		f.key, f.keyNeeds = storeStreamID, 0
 	}
-	return &untypedFold{event: reflect.TypeOf(nilEvent).Elem(), kind: kind, key: key, apply: apply}
+	return f
 }
 
 // keyOfStream returns a function for the row key that f computes from a stream ID alone. It is nil for [OnEach].
@@ -77,10 +85,40 @@ func (f *untypedFold) keyOfStream(keyType reflect.Type) func(eventstore.StreamID
 	}
 }
 
-// On returns a fold that applies each event of type E to one row. The key function selects the row, and fold returns
-// its new state. If the row does not exist, fold receives the zero S.
+// Of returns a fold that applies each event of type E to the row of its stream. The key is the stream's ID, as with
+// [ByStream]. fold returns the row's new state. If the row does not exist, it receives the zero S.
+//
+//	projection.Of(func(b Balance, e Deposited) Balance { return Balance{b.Cents + e.Cents} })
+func Of[S, E any](fold func(S, E) S) Fold[string, S] {
+	return Fold[string, S]{untyped: &untypedFold{event: reflect.TypeFor[E](), kind: viewcheck.StreamID, key: storeStreamID, apply: applyPayload(fold)}}
+}
+
+// Origin says where and when an event was appended.
+type Origin struct {
+	Stream eventstore.StreamID
+	// RecordedAt is the time of the append, in UTC.
+	RecordedAt time.Time
+}
+
+// By is like [Of], but the key function selects the row.
+func By[K comparable, S, E any](key func(E, Origin) K, fold func(S, E) S) Fold[K, S] {
+	return Fold[K, S]{untyped: newFold((*E)(nil), key, eventlog.NeedsTime, 0, func(d *decoded, into any) {
+		payload, _ := d.payload.(E) // see [typed]
+		*into.(*K) = key(payload, Origin{d.event.Stream, d.event.RecordedAt})
+	}, applyPayload(fold))}
+}
+
+func applyPayload[S, E any](fold func(S, E) S) func(d *decoded, _, state any) {
+	return func(d *decoded, _, state any) {
+		s := state.(*S)
+		*s = fold(*s, d.payload.(E))
+	}
+}
+
+// On is like [By], for functions that need more of an event than its payload, such as its time or its metadata. A rebuild
+// then reads all columns of the log, which takes longer.
 func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) Fold[K, S] {
-	return Fold[K, S]{untyped: newFold((*E)(nil), key,
+	return Fold[K, S]{untyped: newFold((*E)(nil), key, wholeEvent, wholeEvent,
 		func(d *decoded, into any) { *into.(*K) = key(typed[E](d)) },
 		func(d *decoded, _, state any) {
 			s := state.(*S)
@@ -93,8 +131,8 @@ func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) 
 // the key.
 func OnEach[K comparable, S, E any](keys func(Event[E]) []K, fold func(K, S, Event[E]) S) Fold[K, S] {
 	return Fold[K, S]{untyped: &untypedFold{
-		event: reflect.TypeFor[E](),
-		keys:  func(d *decoded) any { return keys(typed[E](d)) },
+		event: reflect.TypeFor[E](), keyNeeds: wholeEvent, needs: wholeEvent,
+		keys: func(d *decoded) any { return keys(typed[E](d)) },
 		apply: func(d *decoded, key, state any) {
 			s := state.(*S)
 			*s = fold(key.(K), *s, typed[E](d))
@@ -119,14 +157,11 @@ func typed[E any](d *decoded) (e Event[E]) {
 	r := d.event
 	e.Payload, _ = d.payload.(E)
 	e.ID = r.ID
-	e.Stream = eventstore.StreamID{Category: r.Stream.Category, ID: d.streamID()}
+	e.Stream = r.Stream
 	e.Version = r.Version
 	e.Position = r.Position
 	e.RecordedAt = r.RecordedAt
 	e.Metadata = r.Metadata
-	if d.shared && r.Metadata.Headers != nil {
-		e.Metadata.Headers = maps.Clone(r.Metadata.Headers)
-	}
 	return e
 }
 
@@ -136,7 +171,6 @@ type decoder struct {
 	names   []string // stored type names that can decode to a handled type, sorted
 	// storedIDs leaves the tenant in the stream IDs.
 	storedIDs bool
-	bulk      *bulkDecoder // nil unless the decoder belongs to one [bulkFold]
 }
 
 func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, field string) (decoder, error) {
@@ -159,13 +193,7 @@ type decoded struct {
 	index   int                       // the index of the stored event in its batch
 	event   *eventstore.RecordedEvent // a copy, if it has the ID of a part or a short stream ID
 	payload any
-	// Only a [bulkDecoder] sets these, to save copies of the event.
-	tenantBytes int32 // at the start of the stream ID, which folds do not see
-	shared      bool  // other views have the same headers
 }
-
-// streamID returns the ID of the event's stream as folds see it.
-func (d *decoded) streamID() string { return d.event.Stream.ID[d.tenantBytes:] }
 
 // decode appends the parts of events[i] to dst. A panic in an unmarshaller or upcaster becomes an error.
 func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int) (_ []decoded, err error) {
@@ -174,26 +202,17 @@ func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int
 	if _, ok := slices.BinarySearch(d.names, e.Type); !ok {
 		return dst, upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 	}
-	if d.bulk != nil {
-		return d.decodeInBulk(dst, e, i)
-	}
 	parts, err := d.catalog.DecodeAll(*e)
 	if short := e.ShortStream(); short != e.Stream && !d.storedIDs {
 		e = new(*e)
 		e.Stream = short
 	}
-	return appendParts(dst, decoded{index: i, event: e}, parts), err
-}
-
-// appendParts appends d once for each of the parts of its event.
-func appendParts(dst []decoded, d decoded, parts []eventstore.Part) []decoded {
 	for _, part := range parts {
-		if part.ID != d.event.ID {
-			d.event = new(*d.event)
-			d.event.ID = part.ID
+		if part.ID != e.ID {
+			e = new(*e)
+			e.ID = part.ID
 		}
-		d.payload = part.Payload
-		dst = append(dst, d)
+		dst = append(dst, decoded{i, e, part.Payload})
 	}
-	return dst
+	return dst, err
 }

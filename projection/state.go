@@ -65,17 +65,21 @@ func newAggregateFolds(t aggregateType, hasNil, isState bool, apply func(*decode
 	if hasNil || t.Catalog() == nil {
 		return []*untypedFold{{err: errNilAggregate}}
 	}
+	needs := wholeEvent
+	if isState {
+		needs = 0
+	}
 	for _, name := range t.Catalog().Types() {
 		event, _ := t.Catalog().GoType(name)
 		folds = append(folds, &untypedFold{
-			event: event, kind: viewcheck.StreamID, key: storeStreamID, apply: apply,
+			event: event, kind: viewcheck.StreamID, key: storeStreamID, apply: apply, needs: needs,
 			category: t.Category(), catalog: t.Catalog(), isState: isState,
 		})
 	}
 	return folds
 }
 
-func storeStreamID(d *decoded, into any) { *into.(*string) = d.streamID() }
+func storeStreamID(d *decoded, into any) { *into.(*string) = d.event.Stream.ID }
 
 // followsAggregate reports whether a fold comes from [StateOf] or [OnAll].
 func (v *untypedView) followsAggregate() bool {

@@ -163,7 +163,6 @@ func (p *viewPlan) restoreStates(ctx context.Context, db pgsql.DB, steps []step,
 // restoreState gives the row of s the state that its stream had before the event of s.
 func (p *viewPlan) restoreState(ctx context.Context, db pgsql.DB, s step, discards parking.Discards) error {
 	c, next, states := p.c.unchecked(), &p.events[s.index], map[rowKey]any{}
-	c.bulk = nil
 	log := eventlog.Reader{DB: db, Schema: c.view.ConsumerRef().Store}
 	for read := int64(0); read < int64(next.Version)-1; {
 		events, err := log.OfStream(ctx, next.Stream.String(), read, int64(next.Version)-1)

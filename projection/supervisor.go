@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/mirror"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
@@ -33,7 +34,7 @@ type supervisor struct {
 	tasks     service.Tasks
 	switchers map[string]*versions.Switcher
 	senders   []*mirror.Sender
-	scan      logscan.Scan
+	scan      *logscan.Scan // nil unless the source can be scanned
 	changed   chan struct{}
 	running   sync.WaitGroup
 
@@ -80,8 +81,8 @@ func (r *Runner) snapshot() (all []buildStatus) {
 func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build, tenants bool) error {
 	s := &supervisor{
 		Runner: r, conns: conns, tenants: tenants, changed: make(chan struct{}, 1),
-		tasks:     service.Tasks{Logger: r.cfg.Logger, Reporter: conns.Reporter(r.refs()[0].Store)},
-		switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
+		tasks: service.Tasks{Logger: r.cfg.Logger, Reporter: conns.Reporter(r.refs()[0].Store)},
+		scan:  r.newScan(), switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
 	}
 	s.update(ctx, builds)
 	s.startMirrors(ctx)
@@ -237,10 +238,22 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	return g
 }
 
-// sharesSource reports whether b reads the same log as the other builds. A source of the user's own may answer each reader
-// differently, and [Runner.CatchUp] gives each shadow an end of its own.
-func (s *supervisor) sharesSource(b versions.Build) bool {
-	return !s.custom && carriesLog(s.source) && (s.bound == nil || !b.IsShadow())
+// newScan returns the scan that the builds share, or nil unless they read a store's whole log. A source of the user's own may
+// answer each reader differently.
+func (r *Runner) newScan() *logscan.Scan {
+	source := r.source
+	if topic, ok := source.(consumer.CatchUpSource); ok {
+		source = topic.CatchesUpFrom()
+	}
+	log, ok := source.(logscan.Source)
+	if !ok || r.custom || !carriesLog(r.source) {
+		return nil
+	}
+	scan := &logscan.Scan{Source: log, End: eventlog.Unbounded, Batch: cmp.Or(r.cfg.BatchSize, rebuildBatch)}
+	if r.bound != nil {
+		scan.End = r.bound.until.Ordinal()
+	}
+	return scan
 }
 
 // spec returns the specification of the workers for b.
@@ -282,10 +295,10 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 			return nil
 		}
 	}
-	if b.IsView() && s.sharesSource(b) {
+	if b.IsView() && (s.bound == nil || !b.IsShadow()) { // [Runner.CatchUp] gives each shadow an end of its own
 		spec.Rebuild.Scan = func() *logscan.Scan {
 			if inBulk() && !latest().Complete { // a complete version may have readers, or a switch may wait for it
-				return &s.scan
+				return s.scan
 			}
 			return nil
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -37,7 +36,7 @@ const (
 type bulkFold struct {
 	buffer viewPlan // keeps its keys and rows from page to page
 	sizes  []int    // estimated bytes, by row
-	size   int      // sum of sizes
+	size   int      // their sum, with direct.streams
 	empty  *bool    // whether the table had no rows at the start
 	noCopy bool     // row-level security applies to the role, which rules out COPY
 	// Each call of fold visits its rows whole. Events therefore wait until their number repays that for the large rows of the
@@ -45,14 +44,11 @@ type bulkFold struct {
 	waiting, large int
 	average        int  // bytes of a folded row, which a waiting one may reach too
 	fixedSize      bool // a row needs to be measured only once
-	byStream       bool // the key of some fold is the stream ID
+	direct         directFolds
 }
 
 func (c *compiled) newBulk() *bulkFold {
-	own := *c
-	own.bulk = c.newBulkDecoder()
-	byStream := slices.ContainsFunc(c.view.folds, func(f *untypedFold) bool { return f.kind == viewcheck.StreamID })
-	return &bulkFold{buffer: viewPlan{c: &own}, fixedSize: hasFixedSize(c.stateSlice.Elem()), byStream: byStream}
+	return &bulkFold{buffer: viewPlan{c: c}, fixedSize: hasFixedSize(c.stateSlice.Elem()), direct: c.newDirectFolds()}
 }
 
 // Add folds events into the buffered rows and reports whether the buffer is full.
@@ -62,23 +58,14 @@ func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.Rec
 		return false, err
 	}
 	first, firstStep := len(p.keys), len(p.steps)
-	if b.byStream {
-		p.findStreamRows(events)
-	}
 	if err := p.addEvents(events); err != nil {
 		return false, asFoldError(events, err)
 	}
 	if err := p.checkKeys(ctx, p.steps[firstStep:]); err != nil {
 		return false, err
 	}
-	added := len(p.keys) - first
-	p.rows = append(p.rows, p.c.newRows(added)...)
-	b.sizes = append(b.sizes, make([]int, added)...)
-	if err := b.load(ctx, db, b.part(first, len(p.keys))); err != nil {
+	if err := b.addRows(ctx, db, p.steps[firstStep:]); err != nil {
 		return false, err
-	}
-	if err := b.restoreStates(ctx, db, p.steps[firstStep:], first); err != nil {
-		return false, asFoldError(p.events, err)
 	}
 	b.waiting += waitingStep * max(len(p.steps)-firstStep, len(events))
 	for i := range events {
@@ -93,6 +80,17 @@ func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.Rec
 	return b.size >= bulkMemory, err
 }
 
+// addRows adds and loads the rows of the new keys. An exact view needs the first step of each.
+func (b *bulkFold) addRows(ctx context.Context, db pgsql.DB, steps []step) error {
+	p, first := &b.buffer, len(b.sizes)
+	p.rows = append(p.rows, p.c.newRows(len(p.keys)-first)...)
+	b.sizes = append(b.sizes, make([]int, len(p.keys)-first)...)
+	if err := b.load(ctx, db, b.part(first, len(p.keys))); err != nil {
+		return err
+	}
+	return asFoldError(p.events, b.restoreStates(ctx, db, steps, first))
+}
+
 // restoreStates is [viewPlan.restoreStates] for the rows that a page has added.
 func (b *bulkFold) restoreStates(ctx context.Context, db pgsql.DB, steps []step, first int) error {
 	batch := &pgx.Batch{}
@@ -103,22 +101,6 @@ func (b *bulkFold) restoreStates(ctx context.Context, db pgsql.DB, steps []step,
 		return err
 	}
 	return b.buffer.restoreStates(ctx, db, steps, first)
-}
-
-// findStreamRows fills streamRows. Most lookups in a large index miss the processor's cache. In a loop that does nothing
-// else, they wait for the memory at the same time.
-func (p *viewPlan) findStreamRows(events []eventstore.RecordedEvent) {
-	p.streamRows = p.streamRows[:0]
-	for i := range events {
-		e := &events[i]
-		id := e.Stream.ID[p.c.tenantBytes(e):]
-		tenant, err := p.c.table.TenantOf(&e.EventData)
-		row, known := p.index.knownText(tenant, id)
-		if !known || err != nil {
-			row = -1
-		}
-		p.streamRows = append(p.streamRows, row)
-	}
 }
 
 // asFoldError adds the position to an error that blames one of events.
@@ -143,32 +125,42 @@ func (b *bulkFold) fold() error {
 func (b *bulkFold) endPage() {
 	p := &b.buffer
 	b.waiting, b.large = 0, 0
-	rowOverhead := int(3*reflect.TypeFor[rowKey]().Size() + reflect.TypeFor[row]().Size() + p.c.stateSlice.Elem().Size() + 3*reflect.TypeFor[int]().Size())
 	for i := range p.steps {
-		at := p.steps[i].key
-		r := &p.rows[at]
-		if r.lastEvent == 0 { // an earlier step has the same row
-			continue
-		}
-		r.lastEvent = 0
-		r.folded = true
-		size := b.sizes[at]
-		if size == 0 || !b.fixedSize {
-			size = rowOverhead + p.keys[at].heapSize() + wire.Compact(p.stateAt(at))
-			if r.lossy != nil { // it is held in both forms
-				size *= 2
-			}
-		}
-		b.size += size - b.sizes[at]
-		b.sizes[at] = size
-		if size > largeRow {
-			b.large += size
-		}
+		b.measure(p.steps[i].key)
+	}
+	for _, s := range b.direct.steps {
+		b.measure(int(s.row))
 	}
 	b.average = b.size / max(len(b.sizes), 1)
 	clear(p.steps)
-	p.steps = p.steps[:0]
-	p.events = nil
+	clear(b.direct.steps)
+	p.steps, b.direct.steps, p.events = p.steps[:0], b.direct.steps[:0], nil
+}
+
+func (b *bulkFold) measure(at int) {
+	p := &b.buffer
+	r := &p.rows[at]
+	if r.lastEvent == 0 { // an earlier step has the same row
+		return
+	}
+	r.lastEvent = 0
+	r.folded = true
+	size := b.sizes[at]
+	if size == 0 {
+		overhead := 3*reflect.TypeFor[rowKey]().Size() + reflect.TypeFor[row]().Size() + p.c.stateSlice.Elem().Size() + 3*reflect.TypeFor[int]().Size()
+		r.baseSize = int(overhead) + p.keys[at].heapSize()
+	}
+	if size == 0 || !b.fixedSize {
+		size = r.baseSize + wire.Compact(p.stateAt(at))
+		if r.lossy != nil { // it is held in both forms
+			size *= 2
+		}
+	}
+	b.size += size - b.sizes[at]
+	b.sizes[at] = size
+	if size > largeRow {
+		b.large += size
+	}
 }
 
 func (b *bulkFold) Rows() int { return len(b.sizes) }
@@ -210,6 +202,9 @@ func (b *bulkFold) Flush(ctx context.Context, tx pgx.Tx) (err error) {
 			size += b.sizes[to]
 		}
 		p := b.part(from, to)
+		if err := p.checkStates(); err != nil {
+			return err
+		}
 		upserts, gone := p.changes()
 		inserts := slices.DeleteFunc(slices.Clone(upserts), func(i int) bool { return p.rows[i].stored || b.noCopy })
 		batch := &pgx.Batch{}
@@ -223,6 +218,7 @@ func (b *bulkFold) Flush(ctx context.Context, tx pgx.Tx) (err error) {
 		if err := p.copyRows(ctx, tx, inserts); err != nil {
 			return err
 		}
+		clear(p.rows) // with their stored forms
 	}
 	return nil
 }

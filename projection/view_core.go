@@ -111,6 +111,8 @@ type compiled struct {
 	logger *atomic.Pointer[slog.Logger]
 	// warnedOfSlowRow and loggedLoss are shared by all copies.
 	warnedOfSlowRow, loggedLoss *atomic.Bool
+	// metUnstorable is shared too. It is set once [viewPlan.checkStates] has failed.
+	metUnstorable *atomic.Bool
 	// exact is set if every fold comes from [StateOf] or [OnAll] of one category. keepsGone is set if its state then also
 	// outlives a row that Gone deletes. skipsChecks is set by [compiled.unchecked].
 	exact, keepsGone, skipsChecks bool
@@ -140,13 +142,13 @@ func (c *compiled) in(tenants bool) *compiled {
 func (v *untypedView) compile() (*compiled, error) {
 	c := &compiled{
 		view: v, folds: map[reflect.Type][]*untypedFold{},
-		logger: new(atomic.Pointer[slog.Logger]), warnedOfSlowRow: new(atomic.Bool), loggedLoss: new(atomic.Bool),
+		logger: new(atomic.Pointer[slog.Logger]), warnedOfSlowRow: new(atomic.Bool), loggedLoss: new(atomic.Bool), metUnstorable: new(atomic.Bool),
 		keySlice: reflect.SliceOf(mapping.KeyType(v.keyType())), stateSlice: reflect.SliceOf(v.stateType()),
 	}
 	errs := []error{checkName(v.name, v.version)}
 	for i, f := range v.folds {
 		if f == nil {
-			errs = append(errs, fmt.Errorf("field Folds[%d]: is zero: make it with On or OnEach", i))
+			errs = append(errs, fmt.Errorf("field Folds[%d]: is zero: make it with Of, By, On or OnEach", i))
 			continue
 		}
 		if f.err != nil {

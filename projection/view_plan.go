@@ -34,10 +34,8 @@ type viewPlan struct {
 	mapped reflect.Value
 	// partial is set if the rows are written together with others, and unread if they are written without a load.
 	partial, unread bool
-	pass            wire.Pass // reused for each step
-	// streamRows may hold the index of the row that has the stream ID of each event that is being added, or else -1.
-	streamRows []int
-	details    versions.Details // zero unless the view is exact
+	pass            wire.Pass        // reused for each step
+	details         versions.Details // zero unless the view is exact
 }
 
 // step is one call of a fold. key is an index into the plan, and part numbers the parts of a split event.
@@ -54,9 +52,11 @@ type row struct {
 	stored    bool           // the table has the row
 	gone      bool           // the row is deleted as of its latest event
 	folded    bool           // an earlier page of a [bulkFold] has changed the state
+	unchecked bool           // the view is exact, and lossy is out of date
 	thorough  bool           // it takes no shortcut
 	small     bool           // it has been normalized since its last fold, and none of its documents needs a node in docs
 	lastEvent int            // 1 + the index of its latest event, or 0
+	baseSize  int            // for a [bulkFold], its bytes apart from what the state refers to
 	steps     int            // folds still to run
 	docs      []wire.DocNode // by column
 	shortcut  *shortcut      // nil unless it takes one
@@ -136,14 +136,10 @@ func (p *viewPlan) addEvents(events []eventstore.RecordedEvent) (err error) {
 		if !p.c.filter.passes(&events[i]) {
 			continue
 		}
-		streamRow := -1
-		if i < len(p.streamRows) {
-			streamRow = p.streamRows[i]
-		}
 		parts, err = p.c.decode(parts[:0], events, i)
 		for n := 0; n < len(parts) && err == nil; n++ {
 			parts[n].index += first
-			err = p.visit(&parts[n], n, streamRow, &scratch)
+			err = p.visit(&parts[n], n, &scratch)
 		}
 		if err != nil {
 			return &consumer.EventError{Index: i, Err: err}
@@ -161,22 +157,15 @@ func (p *viewPlan) keyAt(i int) reflect.Value {
 }
 
 // visit calls the key functions for one part of an event and adds a step for each key. It overwrites scratch.
-// streamRow is the event's element of streamRows.
-func (p *viewPlan) visit(d *decoded, part, streamRow int, scratch *keyBuffer) (err error) {
+func (p *viewPlan) visit(d *decoded, part int, scratch *keyBuffer) (err error) {
 	defer consumer.Recover(&err, "projection: a key function of view ", p.c.view.name)
 	for _, f := range p.c.folds[reflect.TypeOf(d.payload)] {
 		if f.category != "" && f.category != d.event.Stream.Category {
 			continue
 		}
-		if f.kind == viewcheck.StreamID {
-			if !p.c.view.sharedIDs {
-				if err := p.c.merges.Admit(d.event.Stream.Category); err != nil {
-					return err
-				}
-			}
-			if streamRow >= 0 {
-				p.steps = append(p.steps, step{decoded: *d, part: part, fold: f, key: streamRow})
-				continue
+		if f.kind == viewcheck.StreamID && !p.c.view.sharedIDs {
+			if err := p.c.merges.Admit(d.event.Stream.Category); err != nil {
+				return err
 			}
 		}
 		tenant, tenantErr := p.c.table.TenantOf(&d.event.EventData)
@@ -215,20 +204,27 @@ func (p *viewPlan) addSteps(s step, keys reflect.Value, scratch *keyBuffer) erro
 	return nil
 }
 
-// addStep normalizes key, and adds s for its row.
-func (p *viewPlan) addStep(s step, key *keyBuffer) error {
-	var known bool
-	if s.key, known = p.index.known(key); !known {
-		if err := p.c.table.Keys.Normalize(key.mapped); err != nil {
-			return err
-		}
-		s.key = p.index.number(key, len(p.keys))
+// addStep adds s for the row of key.
+func (p *viewPlan) addStep(s step, key *keyBuffer) (err error) {
+	if s.key, err = p.rowOf(key); err == nil {
+		p.steps = append(p.steps, s)
 	}
-	if s.key == len(p.keys) {
+	return err
+}
+
+// rowOf normalizes key, and returns its index. It adds a new key to the plan.
+func (p *viewPlan) rowOf(key *keyBuffer) (int, error) {
+	n, known := p.index.known(key)
+	if known {
+		return n, nil
+	}
+	if err := p.c.table.Keys.Normalize(key.mapped); err != nil {
+		return 0, err
+	}
+	if n = p.index.number(key, len(p.keys)); n == len(p.keys) {
 		p.keys = append(p.keys, key.rowKey())
 	}
-	p.steps = append(p.steps, s)
-	return nil
+	return n, nil
 }
 
 func (p *viewPlan) Load(b *pgx.Batch) {

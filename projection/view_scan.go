@@ -1,72 +1,265 @@
 package projection
 
 import (
-	"bytes"
 	"context"
 	"reflect"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 	"github.com/daybook-go/daybook/internal/worker/logscan"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// Views that are built together fold the same pages. They also share each decoded payload that no fold can change. A fold
-// may keep or change any other payload, and the headers, so each view gets its own.
+// A rebuild folds the usual events of a scan directly, without a copy of each. An event is usual if it has one payload, one
+// fold and one row, and nothing is wrong with it. From the first other event of a batch on, [bulkFold.Add] does the work, and
+// reports any error. Views that are built together share each decoded payload that no fold can change.
 
-// bulkDecoder is the state of the decoder of one [bulkFold].
-type bulkDecoder struct {
-	shared    bool             // some of its events come from a shared page
-	payloads  logscan.Payloads // of the page that is being added
-	immutable map[reflect.Type]bool
+// streamBytes estimates the memory of an element of directFolds.streams, without its name.
+const streamBytes = 48
+
+// directFolds is the state of [bulkFold.AddPart].
+type directFolds struct {
+	byType map[string]directFold // by the current name of an event type
+	steps  []directStep
+	// streams has the rows of the stored stream names that are known to be usual. It is nil unless all folds treat a stream alike.
+	streams map[string]int32
+	// normalizes is false if a state needs no normalizing after each event.
+	normalizes bool
+	// event is the one that a key function or a fold receives. Its strings belong to a block.
+	event   eventstore.RecordedEvent
+	decoded decoded
 }
 
-func (c *compiled) newBulkDecoder() *bulkDecoder {
-	d := &bulkDecoder{immutable: map[reflect.Type]bool{}}
-	for t := range c.folds {
-		d.immutable[t] = isImmutable(t)
+type directFold struct {
+	*untypedFold
+	immutable bool // no fold can change its payloads
+}
+
+// directStep is the [step] of an event in a block.
+type directStep struct {
+	event, row int32
+	payload    any
+}
+
+func (c *compiled) newDirectFolds() directFolds {
+	d := directFolds{byType: map[string]directFold{}}
+	// Normalizing a document is only quick with all steps of its row at hand.
+	if !c.exact && slices.ContainsFunc(c.table.Values, func(column mapping.Column) bool { return column.IsDocument() }) || c.metUnstorable.Load() {
+		return d
+	}
+	if !slices.ContainsFunc(c.view.folds, func(f *untypedFold) bool {
+		return f.kind != viewcheck.StreamID || f.category != c.view.folds[0].category
+	}) {
+		d.streams = map[string]int32{}
+	}
+	d.normalizes = !c.exact && (!hasFixedSize(c.stateSlice.Elem()) || slices.ContainsFunc(c.table.Values, func(column mapping.Column) bool { return column.Normalize != nil }))
+	for t, folds := range c.folds {
+		if name, _ := c.catalog.TypeName(t); len(folds) == 1 && folds[0].key != nil {
+			d.byType[name] = directFold{folds[0], isImmutable(t)}
+		}
 	}
 	return d
 }
 
-// AddShared implements [consumer.SharingBulk].
-func (b *bulkFold) AddShared(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent, page *logscan.Page) (full bool, err error) {
-	c := b.buffer.c
-	c.bulk.shared = true
-	c.bulk.payloads = page.Payloads(c.catalog)
-	full, err = b.Add(ctx, db, events)
-	c.bulk.payloads = logscan.Payloads{}
-	return full, err
+// Needs implements [consumer.BlockBulk].
+func (b *bulkFold) Needs() (needs eventlog.Needs) {
+	for _, f := range b.buffer.c.view.folds {
+		needs |= f.keyNeeds | f.needs
+	}
+	if b.buffer.c.exact { // see [viewPlan.restoreStates]
+		needs |= eventlog.NeedsVersion
+	}
+	return needs
 }
 
-// decodeInBulk appends the parts of e, which has an index in its batch, to dst. Personal values are never shared, so that
-// each view asks for their keys itself.
-func (d *decoder) decodeInBulk(dst []decoded, e *eventstore.RecordedEvent, index int) ([]decoded, error) {
-	whole := decoded{index: index, event: e, shared: d.bulk.shared, tenantBytes: d.tenantBytes(e)}
-	slot := d.bulk.payloads.Slot(e.Position)
-	if slot != nil {
-		if whole.payload = slot.Load(); whole.payload != nil {
-			return append(dst, whole), nil
+// AddPart implements [consumer.BlockBulk].
+func (b *bulkFold) AddPart(ctx context.Context, db pgsql.DB, part logscan.Part) (full bool, err error) {
+	rest := part.Indexes
+	if b.large == 0 && len(b.buffer.steps) == 0 { // otherwise events wait for each other
+		folds := make([]directFold, len(part.Block.Types))
+		for kind, name := range part.Block.Types {
+			folds[kind] = b.direct.byType[name]
+		}
+		rest = rest[b.planDirectly(part, folds):]
+		if err := b.addDirectRows(ctx, db, part.Block); err != nil {
+			return false, err
+		}
+		if err := b.foldDirectly(part.Block, folds); err != nil {
+			return false, err
+		}
+		b.endPage()
+		b.direct.event, b.direct.decoded = eventstore.RecordedEvent{}, decoded{}
+	}
+	if len(rest) == 0 {
+		return b.size >= bulkMemory, nil
+	}
+	events, err := part.Block.Events(rest)
+	if err != nil {
+		return false, err
+	}
+	return b.Add(ctx, db, events)
+}
+
+// load sets the parts of d.event that a function needs to those of event i. It leaves the tenant out of the stream's ID.
+func (d *directFolds) load(c *compiled, block *eventlog.Block, i int, needs eventlog.Needs) error {
+	e := &d.event
+	if block.Place(i, e); e.Flags&eventstore.FlagTenant != 0 && !c.storedIDs {
+		e.Stream = e.ShortStream()
+	}
+	if needs == 0 {
+		return nil
+	}
+	return block.Details(i, e)
+}
+
+// planDirectly adds the steps and the keys of the first events of a part, while they are usual. It returns their number.
+func (b *bulkFold) planDirectly(part logscan.Part, folds []directFold) (n int) {
+	defer func() { _ = recover() }() // Add meets the panic again
+	c, d, block := b.buffer.c, &b.direct, part.Block
+	// Most lookups in a large map miss the processor's cache. In a loop that does nothing else, they wait for the memory together.
+	steps := slices.Grow(d.steps, len(part.Indexes))[:len(part.Indexes)]
+	for n, i := range part.Indexes {
+		row, known := d.streams[block.Stream(int(i))]
+		if !known {
+			row = -1
+		}
+		steps[n] = directStep{event: i, row: row}
+	}
+	d.steps = steps[:0]
+	shared, key := part.Payloads(c.catalog), c.newKeyBuffer()
+	for ; n < len(steps); n++ {
+		s := steps[n]
+		i, f := int(s.event), folds[block.Kinds[s.event]]
+		if f.untypedFold == nil || s.row < 0 && d.load(c, block, i, f.keyNeeds) != nil {
+			return n
+		}
+		if s.row < 0 && f.category != "" && f.category != d.event.Stream.Category {
+			if c.filter.passes(&d.event) {
+				return n
+			}
+			continue
+		}
+		if s.payload = d.decode(c, block, i, f, shared); s.payload == nil || s.row < 0 && !b.findRow(&s, f, block, &key) {
+			return n
+		}
+		d.steps = append(d.steps, s)
+	}
+	return n
+}
+
+// decode returns the payload of event i, or nil if it has not exactly one.
+func (d *directFolds) decode(c *compiled, block *eventlog.Block, i int, f directFold, shared []atomic.Value) any {
+	if shared != nil {
+		if payload := shared[i].Load(); payload != nil {
+			return payload
 		}
 	}
-	own := *e
-	if d.bulk.shared { // a codec may change it
-		own.Data = bytes.Clone(e.Data)
+	block.Payload(i, &d.event)
+	shares := shared != nil && f.immutable && !personal.IsEnvelope(d.event.Data) // each view asks for the keys of personal values
+	payload, err := c.catalog.Decode(d.event)
+	if err == nil && shares {
+		shared[i].Store(payload)
 	}
-	parts, err := d.catalog.DecodeAll(own)
-	if slot != nil && len(parts) == 1 && parts[0].ID == e.ID && d.bulk.immutable[reflect.TypeOf(parts[0].Payload)] && !personal.IsEnvelope(e.Data) {
-		slot.CompareAndSwap(nil, parts[0].Payload)
-	}
-	return appendParts(dst, whole, parts), err
+	return payload
 }
 
-// tenantBytes returns the length of the start of the stream ID that folds do not see.
-func (d *decoder) tenantBytes(e *eventstore.RecordedEvent) int32 {
-	if e.Flags&eventstore.FlagTenant == 0 || d.storedIDs {
-		return 0
+// findRow sets the row of s, whose event is loaded. It reports false if the event is not usual.
+func (b *bulkFold) findRow(s *directStep, f directFold, block *eventlog.Block, key *keyBuffer) bool {
+	p, c, d := &b.buffer, b.buffer.c, &b.direct
+	tenant, err := c.table.TenantOf(&d.event.EventData)
+	if err != nil || f.kind == viewcheck.StreamID && !c.view.sharedIDs && !c.merges.Knows(d.event.Stream.Category) {
+		return false
 	}
-	return int32(len(e.Stream.ID) - len(e.ShortStream().ID))
+	if tenant != key.tenant.String() {
+		key.tenant.SetString(strings.Clone(tenant))
+	}
+	d.decoded = decoded{event: &d.event, payload: s.payload}
+	f.key(&d.decoded, key.pointer)
+	row, err := p.rowOf(key)
+	if s.row = int32(row); err == nil && d.streams != nil {
+		name := block.Stream(int(s.event))
+		if _, known := d.streams[name]; !known {
+			d.streams[strings.Clone(name)] = s.row
+			b.size += streamBytes + len(name)
+		}
+	}
+	return err == nil
+}
+
+// addDirectRows is [bulkFold.addRows] for direct steps.
+func (b *bulkFold) addDirectRows(ctx context.Context, db pgsql.DB, block *eventlog.Block) (err error) {
+	p := &b.buffer
+	if p.c.exact && len(p.keys) > len(p.rows) {
+		var firsts []int32
+		for _, s := range b.direct.steps {
+			if int(s.row) == len(p.rows)+len(firsts) {
+				firsts = append(firsts, s.event)
+			}
+		}
+		if p.events, err = block.Events(firsts); err != nil {
+			return err
+		}
+		for n := range p.events {
+			p.steps = append(p.steps, step{decoded: decoded{index: n, event: &p.events[n]}, key: len(p.rows) + n})
+		}
+	}
+	return b.addRows(ctx, db, p.steps)
+}
+
+// foldDirectly runs the direct steps. It leaves the stored form of an exact view's rows to [viewPlan.checkStates].
+func (b *bulkFold) foldDirectly(block *eventlog.Block, folds []directFold) (err error) {
+	p, c, d, i := &b.buffer, b.buffer.c, &decoded{event: &b.direct.event}, 0
+	defer func() {
+		if err != nil {
+			err = &consumer.FoldError{At: eventstore.PositionAt(block.Positions[i]), Err: err}
+		}
+	}()
+	defer consumer.Recover(&err, "projection: a fold of view ", c.view.name)
+	for _, s := range b.direct.steps {
+		i, d.payload = int(s.event), s.payload
+		f, r := folds[block.Kinds[i]], &p.rows[s.row]
+		if f.needs != 0 {
+			if err := b.direct.load(c, block, i, f.needs); err != nil {
+				return err
+			}
+		}
+		f.apply(d, nil, r.state)
+		if r.lastEvent, r.unchecked = 1, c.exact; b.direct.normalizes {
+			p.pass = wire.Pass{}
+			if err := c.normalize(r, &p.pass); err != nil {
+				return err
+			}
+		}
+		c.applyGone(r)
+	}
+	return nil
+}
+
+// checkStates finds the stored forms that direct steps have left open. It cannot tell which event has made a state that
+// cannot be stored, so the view then takes no more direct steps.
+func (p *viewPlan) checkStates() (err error) {
+	checked := false
+	defer func() { // also after a panic
+		if !checked {
+			p.c.metUnstorable.Store(true)
+		}
+	}()
+	for i := 0; i < len(p.rows) && err == nil; i++ {
+		if r := &p.rows[i]; r.unchecked && !r.gone {
+			r.lossy, err = p.c.findLoss(r.state)
+		}
+	}
+	checked = err == nil
+	return err
 }
 
 // isImmutable reports whether a copy of a value of type t gives no way to change the original.

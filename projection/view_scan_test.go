@@ -3,15 +3,19 @@ package projection
 import (
 	"encoding/json"
 	"reflect"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
+	"unsafe"
+	"weak"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/logscan"
 )
@@ -42,13 +46,15 @@ func TestViewsOfOnePageDecodeImmutablePayloadsOnce(t *testing.T) {
 	}
 	numbers.Store(0)
 	lists.Store(0)
-	var scan logscan.Scan
+	_, err := w.store.SafeHead(t.Context())
+	livetest.Check(t, err)
+	scan := logscan.Scan{Source: w.store.Log(), End: eventlog.Unbounded, Batch: 10}
 	riders := map[string]*logscan.Rider{}
 	for _, name := range []string{"first", "second", "third"} {
-		riders[name] = scan.Join(w.store.Log(), eventstore.Position{}, catalog.Types())
+		riders[name] = scan.Join(0, catalog.Types(), wholeEvent)
 	}
 	for name, rider := range riders {
-		v := View[string, count]{Name: name, Version: 1, Events: catalog, Folds: []Fold[string, count]{
+		v := View[string, count]{Name: name, Version: 1, Events: catalog, SharedIDs: true, Folds: []Fold[string, count]{
 			On(ByStream, count.added),
 			On(ByStream, func(c count, e Event[listed]) count {
 				defer clear(e.Payload.Keys)
@@ -58,10 +64,10 @@ func TestViewsOfOnePageDecodeImmutablePayloadsOnce(t *testing.T) {
 		w.install(v)
 		c, err := v.compile()
 		livetest.Check(t, err)
-		part, err := rider.Next(t.Context(), 10)
+		part, err := rider.Next(t.Context(), 0)
 		livetest.Check(t, err)
 		b := c.newBulk()
-		_, err = b.AddShared(t.Context(), w.pool, part.Events, part.Shared)
+		_, err = b.AddPart(t.Context(), w.pool, part)
 		livetest.Check(t, err)
 		livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error { return b.Flush(t.Context(), tx) }))
 		got := queryValue[[]int64](w, "SELECT ARRAY[sum, events] FROM readmodels."+name+"_v1")
@@ -71,6 +77,58 @@ func TestViewsOfOnePageDecodeImmutablePayloadsOnce(t *testing.T) {
 	}
 	if numbers.Load() != 1 || lists.Load() != 3 {
 		t.Errorf("three views have decoded the number %d times and the list %d times, want 1 and 3", numbers.Load(), lists.Load())
+	}
+}
+
+// addLog passes the whole log to b as one part of a scan, and returns its block.
+func (w *fixture) addLog(b *bulkFold) *eventlog.Block {
+	_, err := w.store.SafeHead(w.t.Context())
+	livetest.Check(w.t, err)
+	scan := logscan.Scan{Source: w.store.Log(), End: eventlog.Unbounded, Batch: 100}
+	part, err := scan.Join(0, b.buffer.c.names, b.Needs()).Next(w.t.Context(), 0)
+	livetest.Check(w.t, err)
+	_, err = b.AddPart(w.t.Context(), w.pool, part)
+	livetest.Check(w.t, err)
+	return part.Block
+}
+
+func TestRowsKeepNoBlockInMemory(t *testing.T) {
+	t.Parallel()
+	type origin struct{ Category, ID string }
+	v := View[origin, origin]{Name: "origins", Version: 1, Events: testEvents, Folds: []Fold[origin, origin]{On(
+		func(e Event[added]) origin { return origin(e.Stream) },
+		func(_ origin, e Event[added]) origin { return origin(e.Stream) })}}
+	w := newFixture(t, v)
+	w.append("a", firstNumbers(20)...)
+	c, err := v.compile()
+	livetest.Check(t, err)
+	b := c.newBulk()
+	buffer := weak.Make(unsafe.StringData(w.addLog(b).Stream(0)))
+	runtime.GC()
+	if buffer.Value() != nil || b.Rows() != 1 {
+		t.Errorf("got %d rows, want one that does not refer to the block", b.Rows())
+	}
+}
+
+// A scan has no events of an open transaction, and none after them.
+func TestScanEndsAtTheSafeHead(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.append("a", added{1})
+	data, err := testEvents.Encode(added{2})
+	livetest.Check(t, err)
+	tx, err := w.pool.Begin(t.Context())
+	livetest.Check(t, err)
+	defer tx.Rollback(t.Context())
+	_, err = w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("b"), eventstore.AnyVersion, data))
+	livetest.Check(t, err)
+	w.append("c", added{3})
+	_, err = w.store.SafeHead(t.Context())
+	livetest.Check(t, err)
+	scan := logscan.Scan{Source: w.store.Log(), End: eventlog.Unbounded, Batch: 10}
+	part, err := scan.Join(0, testEvents.Types(), 0).Next(t.Context(), 0)
+	if err != nil || len(part.Indexes) != 1 || part.Through != 1 || !part.Last {
+		t.Errorf("got %d events through position %d and the error %v, want only the first", len(part.Indexes), part.Through, err)
 	}
 }
 

@@ -30,6 +30,10 @@ type attemptResult struct {
 // attempt calls f under Config.Timeout, if there is one, and returns its result. The error is set only if f was
 // abandoned. The connection of an abandoned call is closed.
 func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f func(context.Context, *attemptResult)) (attemptResult, error) {
+	return t.attemptCall(ctx, t.w.callOf(events), f)
+}
+
+func (t *term) attemptCall(ctx context.Context, c call, f func(context.Context, *attemptResult)) (attemptResult, error) {
 	var r attemptResult
 	timeout, calls := t.w.cfg.Timeout, t.w.cfg.calls
 	if timeout == 0 {
@@ -37,7 +41,7 @@ func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f
 		return r, nil
 	}
 	began := time.Now()
-	err := calls.Call(ctx, call{t.w, events}, timeout, func(ctx context.Context) error {
+	err := calls.Call(ctx, c, timeout, func(ctx context.Context) error {
 		f(ctx, &r)
 		r.timedOut = r.err != nil && ctx.Err() != nil
 		return nil
@@ -46,12 +50,12 @@ func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f
 		if err != nil {
 			r.err, r.fromApplier, r.timedOut = err, true, false
 		} else if r.timedOut {
-			t.w.batchLimit.shrink(len(events))
+			t.w.batchLimit.shrink(c.events)
 		}
 		return r, nil
 	}
 	t.w.Logger().Warn("handler abandoned: it ignores the end of its context; its transaction cannot commit",
-		"type", events[0].Type, "position", events[0].Position.String(), "events", len(events), "since", began)
+		"type", c.firstType, "position", c.first.String(), "events", c.events, "since", began)
 	switch hung := calls.Hung(); {
 	case t.work.Err() != nil:
 		return attemptResult{}, context.Cause(t.work)
@@ -59,8 +63,8 @@ func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f
 		return attemptResult{}, Stop(report.Mark(fmt.Errorf("consumer: %s has stopped: %s; the limit per process is %d: make them return when ctx ends, and restart the process",
 			t.Ref(), summarize(hung), calls.limit), report.HungHandler, ""))
 	}
-	t.w.batchLimit.shrink(len(events))
-	return attemptResult{}, t.timeoutError(&stillRunsError{timeout}, len(events))
+	t.w.batchLimit.shrink(c.events)
+	return attemptResult{}, t.timeoutError(&stillRunsError{timeout}, c.events)
 }
 
 // batchLimit limits the size of transactions after a timeout, or a lack of memory.
@@ -152,16 +156,24 @@ var processAbandoned = &abandonedHandlers{limit: 64}
 
 // call identifies one run of a worker's handlers.
 type call struct {
-	w      *Worker
-	events []eventstore.RecordedEvent
+	w         *Worker
+	firstType string
+	first     eventstore.Position
+	events    int
+}
+
+func (w *Worker) callOf(events []eventstore.RecordedEvent) call {
+	if len(events) == 0 {
+		return call{w: w}
+	}
+	return call{w, events[0].Type, events[0].Position, len(events)}
 }
 
 func (c call) String() string {
-	first := c.events[0]
-	if n := len(c.events); n > 1 {
-		return fmt.Sprintf("a batch of %d events that starts with %q at position %s", n, first.Type, first.Position)
+	if c.events > 1 {
+		return fmt.Sprintf("a batch of %d events that starts with %q at position %s", c.events, c.firstType, c.first)
 	}
-	return fmt.Sprintf("%q at position %s", first.Type, first.Position)
+	return fmt.Sprintf("%q at position %s", c.firstType, c.first)
 }
 
 // describeHung describes the worker's abandoned handlers. It is empty if there are none.
@@ -173,7 +185,7 @@ func (w *Worker) describeHung() string {
 // were abandoned in a batch of several events do not count.
 func (w *Worker) hangsAt(at eventstore.Position) bool {
 	return slices.ContainsFunc(w.cfg.calls.Hung(), func(h *service.Hung[call]) bool {
-		return h.Label.w.spec.Ref == w.spec.Ref && len(h.Label.events) == 1 && h.Label.events[0].Position == at
+		return h.Label.w.spec.Ref == w.spec.Ref && h.Label.events == 1 && h.Label.first == at
 	})
 }
 
@@ -182,7 +194,7 @@ func summarize(hung []*service.Hung[call]) string {
 	const maxNamed = 5
 	count := map[string]int{}
 	for _, h := range hung {
-		count[fmt.Sprintf("%s for %q", h.Label.w.spec.Ref, h.Label.events[0].Type)]++
+		count[fmt.Sprintf("%s for %q", h.Label.w.spec.Ref, h.Label.firstType)]++
 	}
 	names := slices.SortedFunc(maps.Keys(count), func(a, b string) int { return cmp.Or(count[b]-count[a], cmp.Compare(a, b)) })
 	for i, name := range names {

@@ -121,25 +121,29 @@ func (l *batchLoop) commitBulk(f *filling, batch Batch) error {
 	return l.open()
 }
 
-// fill adds batches until f is full or the feed has no more, and then up to the end of an open append.
-func (l *batchLoop) fill(f *filling, batch Batch) error {
-	first := batch.Events[0].Position
+// addBatches adds batches until f is full or the feed has no more.
+func (l *batchLoop) addBatches(f *filling, batch Batch) error {
+	defer l.startRide(f)()
 	for {
 		full, err := l.addToBulk(f, batch)
 		if err != nil {
 			return err
 		}
 		if full || f.cut || !batch.More || l.w.rate() > 0 || time.Since(f.began) > bulkDuration(l.lastFlush, f.Rows()) {
-			break
+			return nil
 		}
-		if batch, err = l.next(time.Now()); err != nil {
+		if batch, err = l.nextFor(f); err != nil {
 			return l.failAfter(f.to.Floor().Ordinal(), err)
 		}
 	}
-	if !l.keepsWhole() {
-		return nil
+}
+
+// fill is addBatches, which it continues up to the end of an open append.
+func (l *batchLoop) fill(f *filling, batch Batch) error {
+	if err := l.addBatches(f, batch); err != nil || !l.keepsWhole() {
+		return err
 	}
-	extent, open, err := l.openAt(first, f.to.Floor())
+	extent, open, err := l.openAt(batch.Events[0].Position, f.to.Floor())
 	for open && err == nil {
 		if f.cut {
 			return l.failAfter(extent.First-1, errSplitsAppend)
@@ -169,10 +173,11 @@ func (l *batchLoop) addToBulk(f *filling, batch Batch) (full bool, err error) {
 		return false, err
 	}
 	f.to = batch.progressAfter(from, l.Partitions, len(batch.Events))
-	f.events += len(batch.Events)
-	if batch.Events = withoutBlocked(batch.Events, f.skipped); len(batch.Events) > 0 {
+	f.events += len(batch.Events) + len(batch.part.Indexes)
+	batch.Events = withoutBlocked(batch.Events, f.skipped)
+	if c, add := l.callOf(batch, f.Bulk); c.events > 0 {
 		var isFull bool // an abandoned call may still set it
-		r, err := l.attempt(l.work, batch.Events, func(ctx context.Context, r *attemptResult) { isFull, r.err = batch.addTo(ctx, l.Pool.Work, f.Bulk) })
+		r, err := l.attemptCall(l.work, c, func(ctx context.Context, r *attemptResult) { isFull, r.err = add(ctx) })
 		if err := cmp.Or(err, r.err); err != nil {
 			return false, l.failIn(batch, from, f.to, err)
 		}

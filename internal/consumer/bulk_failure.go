@@ -88,6 +88,7 @@ func (b Batch) through(limit int64) (_ Batch, cut bool) {
 		return Batch{}, true
 	}
 	b.Events = b.Events[:countThrough(b.Events, limit)]
+	b.part = b.part.Upto(limit)
 	b.Floor = eventstore.PositionAt(limit)
 	return b, true
 }

@@ -63,7 +63,7 @@ type Batch struct {
 	backlog *backlogSlice // set if the events come from a backlog or a blocked key's queue, and not from a feed
 	trial   *trial        // set if the events are the commit of a dead letter
 	outline *outline      // set if its transactions must end between appends
-	shared  *logscan.Page // set if other consumers may have the same events; see [Batch.unshared]
+	part    logscan.Part  // during a ride, it may have the events instead of Events
 }
 
 // HeldMessage is a message that a [Feed] cannot deliver yet.
@@ -157,11 +157,11 @@ type LogFeed struct {
 }
 
 type pageResult struct {
-	page    eventstore.Page
-	err     error
-	dense   bool // the read was full
-	scanned bool // it was that of a scan, which never tells the feed that the log ends
-	shared  *logscan.Page
+	after eventstore.Position
+	page  eventstore.Page
+	part  logscan.Part // instead of the events of page, if the read was that of a scan
+	err   error
+	dense bool // the read was full
 }
 
 // maxReadInterval is the longest time between two reads at the end of the log.
@@ -190,6 +190,9 @@ func (f *LogFeed) Close() {
 
 // Next implements [Feed].
 func (f *LogFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
+	if f.ride.rest.Block != nil {
+		return f.nextOfPart(f.ride.rest)
+	}
 	if f.ahead == nil && f.atEnd {
 		waited, err := f.wait(ctx, until)
 		// If until cuts every wait short, a source that polls may never wake the feed, so the feed also reads
@@ -205,21 +208,39 @@ func (f *LogFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
 		case <-ctx.Done():
 			return Batch{}, ctx.Err()
 		}
-		f.ahead = nil
-	} else {
+	}
+	if f.ahead == nil || r.after != f.read || r.part.Block != nil && !f.ride.riding { // the end of a ride makes its last read useless
 		r = f.readPage(ctx, f.read)
 	}
+	f.ahead = nil
 	if r.err != nil {
 		return Batch{}, r.err
 	}
-	f.atEnd = !r.dense && !r.scanned
+	f.atEnd = !r.dense && r.part.Block == nil // a scan never tells the feed that the log ends
 	f.read, f.readAt = r.page.Through, time.Now()
-	if !f.atEnd {
-		ahead, from := make(chan pageResult, 1), f.read
-		f.ahead = ahead
-		f.readers.Go(func() { ahead <- f.readAhead(from, r.dense) })
+	if f.atEnd {
+		f.ride.leave()
+	} else {
+		f.readAhead(r.dense)
 	}
-	return Batch{Events: f.unapplied(r.page.Events), Floor: f.read, More: !f.atEnd, shared: r.shared}, nil
+	if r.part.Block != nil {
+		return f.nextOfPart(r.part)
+	}
+	return Batch{Events: f.unapplied(r.page.Events), Floor: f.read, More: !f.atEnd}, nil
+}
+
+// readAhead starts to read the next page. dense says whether the read of the last one was full.
+func (f *LogFeed) readAhead(dense bool) {
+	ahead, after, rider := make(chan pageResult, 1), f.read, f.ride.rider
+	f.ahead = ahead
+	if !dense || !f.ride.riding {
+		f.readers.Go(func() { ahead <- f.readPage(f.ctx, after) })
+		return
+	}
+	f.readers.Go(func() {
+		part, err := rider.Next(f.ctx, after.Ordinal())
+		ahead <- pageResult{after, eventstore.Page{Through: eventstore.PositionAt(part.Through)}, part, err, !part.Last}
+	})
 }
 
 func (f *LogFeed) readPage(ctx context.Context, after eventstore.Position) pageResult {
@@ -227,7 +248,7 @@ func (f *LogFeed) readPage(ctx context.Context, after eventstore.Position) pageR
 	if err == nil && page.Through.Before(after) {
 		page.Through = after
 	}
-	return pageResult{page: page, err: err, dense: pagesize.Full(page.Events, f.limit)}
+	return pageResult{after: after, page: page, err: err, dense: pagesize.Full(page.Events, f.limit)}
 }
 
 func (f *LogFeed) unapplied(events []eventstore.RecordedEvent) []eventstore.RecordedEvent {

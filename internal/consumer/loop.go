@@ -118,10 +118,14 @@ func (l *batchLoop) close() {
 	}
 }
 
-// next returns the feed's next batch without the events of other segments, discarded events, and those that a [Skipper]
-// has applied. It begins with the events that the last batch has left open.
 func (l *batchLoop) next(until time.Time) (Batch, error) {
 	batch, err := l.feed.Next(l.feedCtx, until)
+	return l.own(batch), err
+}
+
+// own returns a batch of the feed without the events of other segments, discarded events, and those that a [Skipper]
+// has applied. It begins with the events that the last batch has left open.
+func (l *batchLoop) own(batch Batch) Batch {
 	if l.w.spec.Segments > 1 {
 		batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(e eventstore.RecordedEvent) bool {
 			return e.Partition < l.First || e.Partition > l.Last
@@ -136,7 +140,7 @@ func (l *batchLoop) next(until time.Time) (Batch, error) {
 		batch.Events = slices.Concat(open, batch.Events)
 	}
 	l.appends.open = nil
-	return batch, err
+	return batch
 }
 
 // unapplied returns events of a log without the discarded ones, and those that a [Skipper] has applied.

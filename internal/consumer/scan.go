@@ -1,98 +1,131 @@
 package consumer
 
 import (
-	"bytes"
 	"context"
-	"maps"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/logscan"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// This file implements Rebuild.Scan. While its pages are full, a LogFeed takes them from the scan. Only a SharingBulk gets
-// those events as they are. All other code gets copies.
+// This file implements Rebuild.Scan. While a Bulk is being filled, a LogFeed takes its pages from the scan. If their events
+// lack the parts that nobody needs, they go nowhere else.
 
-// SharingBulk is a [Bulk] that can fold events which other consumers have too.
-type SharingBulk interface {
-	// AddShared is Add for events that must not be changed, nor passed to code that could change their payloads or headers.
-	// Most of them are in page.
-	AddShared(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent, page *logscan.Page) (full bool, err error)
+// BlockBulk is a [Bulk] that can fold the events of a scan where they are.
+type BlockBulk interface {
+	// Needs returns the parts of events that Add and AddPart read.
+	Needs() eventlog.Needs
+	// AddPart is Add for events that other consumers may have too.
+	AddPart(ctx context.Context, db pgsql.DB, part logscan.Part) (full bool, err error)
 }
 
-// ride is the part of a [LogFeed] in a scan. Only the feed's running read uses it.
+// ride is the part of a [LogFeed] in a scan. The rider stays from one Bulk to the next, so that the others wait for it.
 type ride struct {
-	// ctx ends with the feed. It lacks the mark of package logtail, because the reads are not for this consumer alone.
-	ctx   context.Context
-	scan  func() *logscan.Scan // nil if the feed never joins one
-	rider *logscan.Rider
+	riding bool // the feed may return parts
+	whole  bool // it returns their events instead, with all columns
+	rider  *logscan.Rider
+	needs  eventlog.Needs
+	size   int          // of a batch
+	rest   logscan.Part // what the last batch has left of its part
 }
 
-// allowScan lets a new feed join the scan of Rebuild.Scan. A throttled worker stays out, because it would read the events
-// of others beyond its limit.
-func (t *term) allowScan(ctx context.Context, f *LogFeed) {
-	scan := t.w.spec.Rebuild.Scan
-	if scan == nil || !f.applied.Uniform() {
-		return
-	}
-	ctx, stop := context.WithCancel(ctx)
-	context.AfterFunc(f.ctx, stop)
-	f.ride = ride{ctx: ctx, scan: func() *logscan.Scan {
-		if t.w.rate() > 0 {
-			return nil
-		}
-		return scan()
-	}}
-}
-
-// readAhead reads the page that follows another. dense says whether the read of that one was full.
-func (f *LogFeed) readAhead(after eventstore.Position, dense bool) pageResult {
-	r := &f.ride
+// startRide lets the feed return parts for f. Unless they have whole events, that ends when the result is called.
+func (l *batchLoop) startRide(f *filling) (stop func()) {
+	feed, ok := l.feed.(*LogFeed)
 	var scan *logscan.Scan
-	if dense && r.scan != nil {
-		scan = r.scan()
+	if ok && l.w.spec.Rebuild.Scan != nil && feed.applied.Uniform() {
+		scan = l.w.spec.Rebuild.Scan()
 	}
 	if scan == nil {
+		l.leaveScan()
+		return func() {}
+	}
+	bulk, foldsParts := f.Bulk.(BlockBulk)
+	whole, needs := !foldsParts || l.w.spec.Segments > 1, eventlog.NeedsAll
+	if !whole {
+		needs = bulk.Needs()
+	}
+	if len(l.leftOut) > 0 {
+		needs |= eventlog.NeedsID | eventlog.NeedsVersion
+	}
+	if f.skipped != nil {
+		needs |= eventlog.NeedsPartition | eventlog.NeedsTime
+	}
+	r := &feed.ride
+	if r.rider == nil || r.needs != needs {
 		r.leave()
-		return f.readPage(f.ctx, after)
+		*r = ride{rider: scan.Join(feed.read.Ordinal(), feed.filter.Types, needs), needs: needs, whole: whole, size: scan.Batch}
 	}
-	if r.rider == nil {
-		r.rider = scan.Join(f.source, after, f.filter.Types)
+	r.riding = true
+	return func() {
+		if !whole {
+			r.riding, r.rest = false, logscan.Part{}
+		}
 	}
-	part, err := r.rider.Next(r.ctx, f.limit)
-	if err != nil {
-		r.leave()
+}
+
+// leaveScan ends the ride. The feed ignores a part that it is still reading.
+func (l *batchLoop) leaveScan() {
+	if feed, ok := l.feed.(*LogFeed); ok {
+		feed.ride.leave()
 	}
-	return pageResult{page: part.Page, err: err, dense: !part.Last, scanned: true, shared: part.Shared}
 }
 
 func (r *ride) leave() {
 	if r.rider != nil {
 		r.rider.Leave()
-		r.rider = nil
 	}
+	*r = ride{}
 }
 
-// unshared returns b with events of its own.
-func (b Batch) unshared() Batch {
-	if b.shared == nil {
-		return b
+// nextOfPart returns the first batch of a part, and keeps the rest.
+func (f *LogFeed) nextOfPart(part logscan.Part) (_ Batch, err error) {
+	if f.ride.rest = (logscan.Part{}); len(part.Indexes) > f.ride.size {
+		part, f.ride.rest = part.Cut(f.ride.size)
 	}
-	b.Events = slices.Clone(b.Events)
-	b.shared = nil
-	for i := range b.Events {
-		e := &b.Events[i]
-		e.Data = bytes.Clone(e.Data)
-		e.Metadata.Headers = maps.Clone(e.Metadata.Headers)
+	f.read = eventstore.PositionAt(part.Through)
+	batch := Batch{Floor: f.read, More: true, part: part}
+	if f.ride.whole {
+		return batch.withEvents()
 	}
-	return b
+	return batch, nil
 }
 
-// addTo adds the events of b to a [Bulk].
-func (b Batch) addTo(ctx context.Context, db pgsql.DB, bulk Bulk) (full bool, err error) {
-	if sharing, ok := bulk.(SharingBulk); ok && b.shared != nil {
-		return sharing.AddShared(ctx, db, b.Events, b.shared)
+// withEvents moves the events of b out of its part.
+func (b Batch) withEvents() (_ Batch, err error) {
+	b.Events, err = b.part.Block.Events(b.part.Indexes)
+	b.part = logscan.Part{}
+	return b, err
+}
+
+// nextFor is [batchLoop.next] during a ride. It leaves the events in their part if f can fold all of them there.
+func (l *batchLoop) nextFor(f *filling) (batch Batch, err error) {
+	if batch, err = l.feed.Next(l.feedCtx, time.Now()); err != nil || len(batch.part.Indexes) == 0 {
+		return l.own(batch), err
 	}
-	return bulk.Add(ctx, db, b.unshared().Events)
+	var e eventstore.RecordedEvent
+	isLeftOut := func(i int32) bool {
+		batch.part.Block.Place(int(i), &e)
+		return batch.part.Block.Details(int(i), &e) != nil || l.leftOut.Has(&e) || f.skipped != nil && f.skipped.IsBlocked(parking.Key{PartitionKey: e.PartitionKey})
+	}
+	if (len(l.leftOut) > 0 || f.skipped != nil) && slices.ContainsFunc(batch.part.Indexes, isLeftOut) {
+		batch, err = batch.withEvents()
+	}
+	return l.own(batch), err
+}
+
+// callOf returns the call that adds a batch to a [Bulk], and its work.
+func (l *batchLoop) callOf(batch Batch, bulk Bulk) (call, func(context.Context) (full bool, err error)) {
+	if len(batch.part.Indexes) == 0 {
+		return l.w.callOf(batch.Events), func(ctx context.Context) (bool, error) { return bulk.Add(ctx, l.Pool.Work, batch.Events) }
+	}
+	var first eventstore.RecordedEvent
+	batch.part.Block.Place(int(batch.part.Indexes[0]), &first)
+	return call{l.w, first.Type, first.Position, len(batch.part.Indexes)}, func(ctx context.Context) (bool, error) {
+		return bulk.(BlockBulk).AddPart(ctx, l.Pool.Work, batch.part)
+	}
 }

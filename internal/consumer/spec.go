@@ -87,8 +87,8 @@ type Rebuild struct {
 	// Bulk is called while the worker is far behind and unthrottled, and no key drains. It may return nil.
 	// The source must not use Batch.Held or Batch.Queue.
 	Bulk func() Bulk
-	// Scan returns the scan from which the worker may take its next page while it is far behind, or nil. The source must be
-	// the whole log, and the filter must have sorted types and nothing else. It is called on another goroutine.
+	// Scan returns the scan from which the worker may fill a Bulk, or nil. It must have the same events as the source, and
+	// the filter must have types and nothing else. The Applier must not be a [Skipper].
 	Scan func() *logscan.Scan
 }
 

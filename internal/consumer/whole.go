@@ -68,10 +68,8 @@ func (l *batchLoop) extentAt(o *outline, first, end int64) (_ eventlog.Extent, s
 	return e, splits, nil
 }
 
-// withoutOpen ends a batch before the extent that continues after it. [batchLoop.next] returns the rest again. Both
-// parts are the worker's own.
+// withoutOpen ends a batch before the extent that continues after it. [batchLoop.next] returns the rest again.
 func (l *batchLoop) withoutOpen(batch Batch) (Batch, error) {
-	batch = batch.unshared()
 	if len(batch.Events) == 0 || len(batch.Marks) > 0 || !l.keepsWhole() {
 		return batch, nil
 	}
@@ -94,6 +92,7 @@ func (l *batchLoop) withoutOpen(batch Batch) (Batch, error) {
 
 // applyWhole applies the appends that are complete in a batch.
 func (l *batchLoop) applyWhole(batch Batch) error {
+	l.leaveScan()
 	batch, err := l.withoutOpen(batch)
 	switch {
 	case err != nil:

@@ -197,7 +197,5 @@ func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Fe
 		return ctx, feed, err
 	}
 	following := logtail.FollowAt(ctx, t.Pace)
-	feed := FollowLog(following, t.w.source, t.follower(from))
-	t.allowScan(ctx, feed)
-	return following, feed, nil
+	return following, FollowLog(following, t.w.source, t.follower(from)), nil
 }

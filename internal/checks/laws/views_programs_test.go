@@ -237,7 +237,7 @@ func (v viewsSpec) view() projection.View[string, viewsState] {
 	case viewsOfState:
 		view.Folds, view.IgnoreDetails = projection.StateOf(v.aggregate()), v.IgnoreDetails
 	case viewsByStream:
-		view.Folds = append(view.Folds, projection.On(projection.ByStream, func(s viewsState, e event) viewsState { return v.evolve(s, e.Payload) }))
+		view.Folds = append(view.Folds, projection.Of(v.evolve))
 	case viewsShared:
 		view.Folds = append(view.Folds, projection.OnEach(
 			func(e event) []string { return v.keys(e.Stream.ID, e.Payload) },

@@ -140,12 +140,17 @@ func decodeBinary(e *eventstore.RecordedEvent, raw [][]byte) bool {
 	if micros == math.MaxInt64 || micros == math.MinInt64 || raw[colData] == nil {
 		return false
 	}
-	const year2000 = 946_684_800 // PostgreSQL's epoch in Unix seconds
-	e.RecordedAt = time.Unix(year2000+micros/1e6, micros%1e6*1e3).UTC()
+	e.RecordedAt = timeAt(micros)
 	e.Position, e.Version = eventstore.PositionAt(bigint(colPosition)), eventstore.Version(bigint(colVersion))
 	e.Partition, e.SchemaVersion, e.Flags = integer(colPartition), integer(colSchemaVersion), eventstore.Flags(integer(colFlags))
 	e.ID, e.Data = [16]byte(raw[colID]), bytes.Clone(raw[colData])
 	return true
+}
+
+// timeAt converts the binary form of a time.
+func timeAt(micros int64) time.Time {
+	const year2000 = 946_684_800 // PostgreSQL's epoch in Unix seconds
+	return time.Unix(year2000+micros/1e6, micros%1e6*1e3).UTC()
 }
 
 // scan reads the columns that are not text, in any format.

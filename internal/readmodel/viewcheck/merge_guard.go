@@ -55,6 +55,12 @@ func (g *MergeGuard) Learn(ctx context.Context, db pgsql.DB, store string, event
 	return err
 }
 
+// Knows reports that [MergeGuard.Admit] accepts category without [MergeGuard.Learn].
+func (g *MergeGuard) Knows(category string) bool {
+	first := g.first.Load()
+	return first != nil && *first == category
+}
+
 // Admit returns an error unless category is that of the first event with a key of the kind [StreamID].
 func (g *MergeGuard) Admit(category string) error {
 	if g.first.Load() == nil {

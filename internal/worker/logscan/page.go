@@ -2,127 +2,109 @@ package logscan
 
 import (
 	"context"
-	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// eventBytes estimates the memory of an event and its decoded payload, apart from the size of the stored one.
-const eventBytes = 500
+// eventBytes estimates the memory of an event and its decoded payload, apart from the size of its cells.
+const eventBytes = 100
 
-// Page is the result of one read: all events in (after, through] that have or replace one of its types.
-type Page struct {
+// form says how to read a page.
+type form struct {
+	needs eventlog.Needs
+	limit int
+	// filtered makes the server select the types. That costs it more than to send a few events that nobody needs.
+	filtered bool
+}
+
+// page is the result of one read: all events after a position, up to the end of its block, that have or replace one of its
+// types.
+type page struct {
 	number int // counts the reads of the scan
 	began  time.Time
 	after  int64
 	types  []string
+	form
 	shared bool // several riders may use it
-	done   bool // Scan.mu guards it; the fields below do not change once it is set
+	done   bool // Scan.mu guards it; block does not change once it is set
 
-	through int64
-	events  []eventstore.RecordedEvent
-	size    int
-	full    bool
-
-	payloads sync.Map // from an *eventstore.Catalog to a []atomic.Value, by event
+	block    *eventlog.Block // it is empty after an error
+	payloads sync.Map        // from an *eventstore.Catalog to a []atomic.Value, by event
 }
 
-func (p *Page) read(ctx context.Context, source Source, limit int) error {
-	page, err := source.ReadPage(ctx, eventstore.PositionAt(p.after), eventstore.Filter{Types: p.types, PageBytes: pagesize.Bytes}, limit)
+func (p *page) read(ctx context.Context, s *Scan) (err error) {
+	filter := []string{}
+	if p.filtered {
+		filter = p.types
+	}
+	p.block, err = s.Source.ReadBlock(ctx, p.after, s.End, filter, p.needs, p.limit)
+	if err == nil && p.block.Personal && p.needs&eventlog.NeedsID == 0 {
+		p.needs |= eventlog.NeedsID
+		return p.read(ctx, s)
+	}
 	if err != nil {
-		return err
+		p.block = &eventlog.Block{}
 	}
-	stored := 0
-	for i := range page.Events {
-		stored += pagesize.Of(&page.Events[i])
-	}
-	p.through = max(p.after, page.Through.Ordinal())
-	p.events = page.Events
-	p.size = stored + eventBytes*len(page.Events)
-	p.full = len(page.Events) >= limit || stored >= pagesize.Bytes
-	return nil
+	return err
 }
+
+// next returns the form of the read that follows p.
+func (p *page) next(batch int) form {
+	b, f := p.block, p.form
+	if f.needs = 0; b.Personal {
+		f.needs = eventlog.NeedsID
+	}
+	if n := len(b.Positions); n > 0 { // the server also sends the events that do not fit, so the limit grows in steps
+		f.limit = min(pageBatches*batch, 2*f.limit, 1+n*(pagesize.Bytes*3/4)/b.Size())
+	}
+	f.filtered = f.filtered || b.SizeOf(b.Select(p.after, p.types)) < b.Size()*7/8
+	return f
+}
+
+func (p *page) size() int { return 2*p.block.Size() + eventBytes*len(p.block.Positions) }
 
 // Part is what one rider gets of a page.
 type Part struct {
-	eventstore.Page
-	// Shared is set if other riders may have the same events. Nothing in them may then be changed, nor their order.
-	Shared *Page
-	// Last reports that the read has found no full page. The log ends there, or few of its events are selected.
+	Block *eventlog.Block
+	// Indexes selects the rider's events in the block. They are complete up to Through.
+	Indexes []int32
+	Through int64
+	// Last reports that the read has found few events. The known log ends there, or few of its events are selected.
 	Last bool
+
+	page *page
 }
 
-// partFor returns the first events after a position that types selects. It copies them only if it leaves some out.
-func (p *Page) partFor(after int64, types []string, limit int) Part {
-	part := Part{Page: eventstore.Page{Events: p.events[p.search(after):], Through: eventstore.PositionAt(p.through)}, Last: !p.full}
-	if p.shared {
-		part.Shared = p
-	}
-	if !slices.Equal(types, p.types) {
-		part.Events = selected(part.Events, types)
-	}
-	if len(part.Events) > limit {
-		part.Events = part.Events[:limit]
-		part.Through = part.Events[limit-1].Position
-		part.Last = false
-	}
-	part.Events = slices.Clip(part.Events)
-	return part
+// Upto returns the part of p up to a position.
+func (p Part) Upto(position int64) Part {
+	p.Indexes = p.Indexes[:sort.Search(len(p.Indexes), func(n int) bool { return p.Block.Positions[p.Indexes[n]] > position })]
+	p.Through = position
+	return p
 }
 
-// search returns the index of the first event after a position.
-func (p *Page) search(after int64) int {
-	return sort.Search(len(p.events), func(i int) bool { return p.events[i].Position.Ordinal() > after })
+// Cut returns the first n events of p, and the others. It must have more than n.
+func (p Part) Cut(n int) (first, rest Part) {
+	first, rest = p.Upto(p.Block.Positions[p.Indexes[n-1]]), p
+	rest.Indexes = p.Indexes[n:]
+	return first, rest
 }
 
-func selected(events []eventstore.RecordedEvent, types []string) []eventstore.RecordedEvent {
-	indexes := make([]int, 0, len(events))
-	for i := range events {
-		if upcast.Selects(types, events[i].Type, events[i].Metadata.Headers) {
-			indexes = append(indexes, i)
-		}
-	}
-	if len(indexes) == len(events) {
-		return events
-	}
-	copies := make([]eventstore.RecordedEvent, len(indexes))
-	for n, i := range indexes {
-		copies[n] = events[i]
-	}
-	return copies
-}
-
-// Payloads finds the decoded payloads of a page. The zero value has none. It is not safe for concurrent use.
-type Payloads struct {
-	events []eventstore.RecordedEvent
-	slots  []atomic.Value
-}
-
-// Payloads returns the payloads that riders have decoded with a catalog.
-func (p *Page) Payloads(c *eventstore.Catalog) Payloads {
-	slots, ok := p.payloads.Load(c)
-	if !ok {
-		slots, _ = p.payloads.LoadOrStore(c, make([]atomic.Value, len(p.events)))
-	}
-	return Payloads{p.events, slots.([]atomic.Value)}
-}
-
-// Slot returns the place for the payload at a position, or nil if the page has no such event. Positions must rise from
-// call to call. Only a payload that no fold can change may be stored. Riders never wait for each other's decoding, so
-// several may store the same one.
-func (ps *Payloads) Slot(at eventstore.Position) *atomic.Value {
-	for len(ps.events) > 0 && ps.events[0].Position.Before(at) {
-		ps.events = ps.events[1:]
-		ps.slots = ps.slots[1:]
-	}
-	if len(ps.events) == 0 || ps.events[0].Position != at {
+// Payloads returns a place for each event of the block, in which the riders with one catalog share its decoded payload. It
+// is nil if there is only one rider. Only a payload that no fold can change may be stored. Riders never wait for each
+// other's decoding, so several may store the same one.
+func (p Part) Payloads(c *eventstore.Catalog) []atomic.Value {
+	if !p.page.shared {
 		return nil
 	}
-	return &ps.slots[0]
+	slots, ok := p.page.payloads.Load(c)
+	if !ok {
+		slots, _ = p.page.payloads.LoadOrStore(c, make([]atomic.Value, len(p.Block.Positions)))
+	}
+	return slots.([]atomic.Value)
 }

@@ -1,11 +1,11 @@
 // Package logscan reads old events once for all views that a process builds.
 //
-// Each build is a [Rider]. The first rider that needs a part of the log reads it, with the event types of all riders, and
-// the others get the same [Page]. A rider that is a few pages ahead waits for the others, so that they stay together.
+// Each build is a [Rider]. The first rider that needs a part of the log reads it, with the event types and the
+// columns of all riders, and the others get the same page. A rider that is a few pages ahead waits for the others, so that they stay together.
 //
 // # Invariants
 //
-//   - A rider gets only pages whose read began after it had joined, because earlier ones may lack its event types. A
+//   - A rider gets only pages whose read began after it had joined, because earlier ones may lack what it needs. A
 //     failover, an erasure and the removal of a tenant all end the lease terms of the builds, so no later term can fold
 //     what was read before them.
 //   - Nobody changes a page. A rider copies whatever it passes to code that could.
@@ -14,19 +14,22 @@
 package logscan
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
 const (
 	// lead is the number of pages by which a rider may be ahead of another.
-	lead = 4
+	lead = 2
+	// pageBatches is the most batches in a page. Large pages save statements.
+	pageBatches = 4
 	// maxBytes limits the pages that wait for a rider.
 	maxBytes = 8 * pagesize.Bytes
 	// patience is how long a rider may take for one page, or for its read, before the others go on without it.
@@ -37,27 +40,35 @@ const (
 	maxSlowdown = 4
 )
 
-// Source is the log that a rider reads. The sources of all riders of a scan must return the same events.
+// Source is a log that can be scanned.
 type Source interface {
-	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
+	// ReadBlock returns the first events in (after, upTo] that have or replace one of types, or all if there
+	// are no types. It may end before the log does.
+	ReadBlock(ctx context.Context, after, upTo int64, types []string, needs eventlog.Needs, limit int) (*eventlog.Block, error)
 }
 
-// Scan shares pages between its riders. It has no goroutine of its own. The zero value is ready for use, and is safe for
-// concurrent use.
+// Scan shares pages between its riders. It has no goroutine of its own, and is safe for concurrent use.
 type Scan struct {
+	Source Source
+	// End is the last position that riders may get.
+	End int64
+	// Batch is the number of events that a rider folds at a time.
+	Batch int
+
 	changed backoff.Signal // a rider has moved or left, or a read has ended
 
 	mu      sync.Mutex
 	riders  []*Rider
-	pages   []*Page // in the order in which their reads began
+	pages   []*page // in the order in which their reads began
 	reads   int     // that have begun
 	reading average // the time of a read
+	form    form    // of the next read
 }
 
 // Rider is the place of one build in a scan. One goroutine at a time may use it.
 type Rider struct {
 	scan   *Scan
-	source Source
+	needs  eventlog.Needs
 	types  []string
 	joined int // Scan.reads at that time
 
@@ -82,10 +93,10 @@ func (a *average) add(d time.Duration) {
 func (a average) mean() time.Duration { return a.sum / time.Duration(max(a.n, 1)) }
 
 // Join adds a rider that has the events up to a position, and selects some types. types must be sorted, and not empty.
-func (s *Scan) Join(source Source, after eventstore.Position, types []string) *Rider {
+func (s *Scan) Join(after int64, types []string, needs eventlog.Needs) *Rider {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := &Rider{scan: s, source: source, types: types, joined: s.reads, at: after.Ordinal(), seen: time.Now()}
+	r := &Rider{scan: s, needs: needs, types: types, joined: s.reads, at: after, seen: time.Now()}
 	s.riders = append(s.riders, r)
 	return r
 }
@@ -96,33 +107,39 @@ func (r *Rider) Leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.riders = slices.DeleteFunc(s.riders, func(other *Rider) bool { return other == r })
+	if len(s.riders) == 0 {
+		s.form = form{}
+	}
 	s.tidy()
 }
 
-// Next returns the rider's next events, at most limit.
-func (r *Rider) Next(ctx context.Context, limit int) (Part, error) {
+// Next returns the rider's first events after a position.
+func (r *Rider) Next(ctx context.Context, after int64) (Part, error) {
 	s := r.scan
 	s.mu.Lock()
 	r.working.add(time.Since(r.seen))
-	page, err := r.awaitPage(ctx, limit)
+	r.at = after
+	p, err := r.awaitPage(ctx)
 	s.mu.Unlock()
 	if err != nil {
 		return Part{}, err
 	}
-	part := page.partFor(r.at, r.types, limit)
+	b := p.block
+	part := Part{Block: b, Indexes: b.Select(after, r.types), Through: b.Through, page: p}
+	part.Last = len(b.Positions) < min(p.limit, s.Batch) && b.Size() < pagesize.Bytes
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	copy(r.trail[:], r.trail[1:])
 	r.trail[lead-1] = r.at
-	r.at = part.Through.Ordinal()
+	r.at = part.Through
 	r.seen = time.Now()
 	s.tidy()
 	return part, nil
 }
 
 // awaitPage returns a page that continues after r.at. The caller holds Scan.mu, which is released meanwhile.
-func (r *Rider) awaitPage(ctx context.Context, limit int) (*Page, error) {
+func (r *Rider) awaitPage(ctx context.Context) (*page, error) {
 	s := r.scan
 	for ctx.Err() == nil {
 		r.seen = time.Now()
@@ -130,7 +147,7 @@ func (r *Rider) awaitPage(ctx context.Context, limit int) (*Page, error) {
 			return s.pages[i], nil
 		}
 		if !slices.ContainsFunc(s.pages, r.expects) && !slices.ContainsFunc(s.riders, r.waitsFor) {
-			return r.read(ctx, limit)
+			return r.read(ctx)
 		}
 		changed := s.changed.After(s.changed.Generation())
 		s.mu.Unlock()
@@ -140,15 +157,15 @@ func (r *Rider) awaitPage(ctx context.Context, limit int) (*Page, error) {
 	return nil, ctx.Err()
 }
 
-func (r *Rider) mayUse(p *Page) bool { return p.number > r.joined }
+func (r *Rider) mayUse(p *page) bool { return p.number > r.joined }
 
-// needs reports whether p has, or may get, events that the rider has yet to take.
-func (r *Rider) needs(p *Page) bool { return r.mayUse(p) && (!p.done || r.at < p.through) }
+// wants reports whether p has, or may get, events that the rider has yet to take.
+func (r *Rider) wants(p *page) bool { return r.mayUse(p) && (!p.done || r.at < p.block.Through) }
 
-func (r *Rider) continuesIn(p *Page) bool { return p.done && r.needs(p) && p.after <= r.at }
+func (r *Rider) continuesIn(p *page) bool { return p.done && r.wants(p) && p.after <= r.at }
 
 // expects reports whether another rider is reading the next page.
-func (r *Rider) expects(p *Page) bool {
+func (r *Rider) expects(p *page) bool {
 	return !p.done && r.mayUse(p) && p.after == r.at && time.Since(p.began) < patience
 }
 
@@ -160,22 +177,26 @@ func (r *Rider) waitsFor(other *Rider) bool {
 
 // read reads the next page for all riders. If that fails, each of the others tries for itself. The caller holds Scan.mu,
 // which is released meanwhile.
-func (r *Rider) read(ctx context.Context, limit int) (*Page, error) {
+func (r *Rider) read(ctx context.Context) (*page, error) {
 	s := r.scan
 	s.reads++
-	p := &Page{number: s.reads, began: time.Now(), after: r.at, shared: len(s.riders) > 1}
+	p := &page{number: s.reads, began: time.Now(), after: r.at, form: s.form, shared: len(s.riders) > 1}
+	p.limit = cmp.Or(p.limit, s.Batch)
 	for _, each := range s.riders {
 		p.types = append(p.types, each.types...)
+		p.needs |= each.needs
 	}
 	slices.Sort(p.types)
 	p.types = slices.Compact(p.types)
 	s.pages = append(s.pages, p)
 
 	s.mu.Unlock()
-	err := p.read(ctx, r.source, limit)
+	err := p.read(ctx, s)
+	next := p.next(s.Batch)
 	s.mu.Lock()
 
 	p.done = true // after an error it is empty, so that nobody needs it
+	s.form = next
 	s.reading.add(time.Since(p.began))
 	s.tidy()
 	return p, err
@@ -188,8 +209,8 @@ func (s *Scan) tidy() {
 		if !p.done {
 			continue
 		}
-		if needed := slices.ContainsFunc(s.riders, func(r *Rider) bool { return r.needs(p) }); needed && size < maxBytes {
-			size += p.size
+		if needed := slices.ContainsFunc(s.riders, func(r *Rider) bool { return r.wants(p) }); needed && size < maxBytes {
+			size += p.size()
 		} else {
 			s.pages = slices.Delete(s.pages, i, i+1)
 		}
