@@ -14,16 +14,16 @@ import (
 
 // replayByHand reads the needed columns once, folds them into maps, copies those into tables of the schema public, and
 // then builds the indexes. It has no checkpoint, and holds all rows in memory.
-func (s Shape) replayByHand(ctx context.Context, pool *pgxpool.Pool) error {
-	switch s {
-	case Indexed:
-		return replayProfiles(ctx, pool)
+func (o order) replayByHand(ctx context.Context, pool *pgxpool.Pool) error {
+	switch o.Shape {
+	case Indexed, State:
+		return replayProfiles(ctx, pool, o.Shape == Indexed)
 	case Tenants:
 		return replayTenants(ctx, pool)
 	case Lists:
 		return replayStatements(ctx, pool)
 	}
-	return replayTotals(ctx, pool, s.names())
+	return replayTotals(ctx, pool, o.names())
 }
 
 // stored is an event as the hand-written replay sees it.
@@ -107,7 +107,7 @@ func replayTenants(ctx context.Context, pool *pgxpool.Pool) error {
 		})
 }
 
-func replayProfiles(ctx context.Context, pool *pgxpool.Pool) error {
+func replayProfiles(ctx context.Context, pool *pgxpool.Pool, indexed bool) error {
 	rows := map[string]profile{}
 	err := readLog(ctx, pool, false, func(e *stored) {
 		p := rows[e.id]
@@ -119,9 +119,12 @@ func replayProfiles(ctx context.Context, pool *pgxpool.Pool) error {
 	if err != nil {
 		return err
 	}
-	err = writeTable(ctx, pool, "accounts", "owner text NOT NULL, _search tsvector GENERATED ALWAYS AS (to_tsvector('simple', owner)) STORED",
-		[]string{"key", "cents", "owner"}, rows, func(key string, p profile) []any { return []any{key, p.Cents, p.Owner} })
-	if err != nil {
+	definition := "owner text NOT NULL"
+	if indexed {
+		definition += ", _search tsvector GENERATED ALWAYS AS (to_tsvector('simple', owner)) STORED"
+	}
+	err = writeTable(ctx, pool, "accounts", definition, []string{"key", "cents", "owner"}, rows, func(key string, p profile) []any { return []any{key, p.Cents, p.Owner} })
+	if err != nil || !indexed {
 		return err
 	}
 	_, err = pool.Exec(ctx, "CREATE INDEX ON accounts (cents, key); CREATE INDEX ON accounts USING gin (_search)")

@@ -97,12 +97,13 @@ func (s *site) deploy(ctx context.Context, job order) (usage, error) {
 	s.sent += u.Commands
 	if !o.UntilHead {
 		var active int
-		err := s.pool.QueryRow(ctx, "SELECT count(*) FROM daybook.projection_versions WHERE version = $1 AND role = 'active'", o.Version).Scan(&active)
-		if want := len(o.Shape.names()); err != nil || active != want {
-			return u, errors.Join(err, fmt.Errorf("version %d of %d views is active, want %d", o.Version, active, want))
+		err := s.pool.QueryRow(ctx, "SELECT count(*) FROM daybook.projection_versions WHERE consumer = ANY ($1) AND version = $2 AND role = 'active'",
+			o.names(), o.viewVersion()).Scan(&active)
+		if want := len(o.names()); err != nil || active != want {
+			return u, errors.Join(err, fmt.Errorf("version %d of %d views is active, want %d", o.viewVersion(), active, want))
 		}
 	}
-	return u, s.verify(ctx, o, fmt.Sprintf("readmodels.%%s_v%d", o.Version))
+	return u, s.verify(ctx, o, fmt.Sprintf("readmodels.%%s_v%d", o.viewVersion()))
 }
 
 // replayByHand runs the baseline, and checks its rows.
@@ -114,7 +115,7 @@ func (s *site) replayByHand(ctx context.Context) (usage, error) {
 		return u, err
 	}
 	err = s.verify(ctx, o, "public.%s")
-	for _, name := range o.Shape.names() {
+	for _, name := range o.names() {
 		_, dropErr := s.pool.Exec(ctx, "DROP TABLE public."+name)
 		err = errors.Join(err, dropErr)
 	}
@@ -133,7 +134,7 @@ func (s *site) verify(ctx context.Context, o order, format string) error {
 	if o.Shape == Indexed {
 		want.indexes += 2
 	}
-	for i, name := range o.Shape.names() {
+	for i, name := range o.names() {
 		table := fmt.Sprintf(format, name)
 		want.sent = int64(i+1) * s.sent
 		var got counts
@@ -209,6 +210,22 @@ func (s Shape) Measure(ctx context.Context, rig Rig) ([]ledger.Result, error) {
 	return results, nil
 }
 
+// SmallSums times a deployment whose view has one sum for each stream of ten events.
+func SmallSums(ctx context.Context, rig Rig) ([]ledger.Result, error) {
+	h := sums.history(rig.Events)
+	site, err := rig.newSite(ctx, rig.Own, sums, h)
+	if err != nil {
+		return nil, err
+	}
+	seconds := func(u usage) float64 { return u.Elapsed.Seconds() }
+	var times rounds
+	if _, err = rig.Compare("s", times.side("Daybook", seconds, func() (usage, error) { return site.deploy(ctx, order{}) })); err != nil {
+		return nil, err
+	}
+	name := fmt.Sprintf("seconds of a rebuild, %d events in %d streams, %s", h.size(), h.Accounts, sums)
+	return []ledger.Result{{Name: name, Rounds: times.each(seconds)}}, nil
+}
+
 // Growth compares a log with one that has ten times its events, for the same rows.
 func Growth(ctx context.Context, rig Rig) ([]ledger.Result, error) {
 	h := Plain.history(rig.Events)
@@ -255,8 +272,8 @@ func Commands(ctx context.Context, rig Rig) ([]ledger.Result, error) {
 
 // Poison compares a rebuild whose fold fails for the event in the middle of the log with one that has no failure.
 func Poison(ctx context.Context, rig Rig) ([]ledger.Result, error) {
-	h := Plain.history(rig.Events)
-	site, err := rig.newSite(ctx, rig.Own, Plain, h)
+	h := WholeEvents.history(rig.Events)
+	site, err := rig.newSite(ctx, rig.Own, WholeEvents, h)
 	if err != nil {
 		return nil, err
 	}

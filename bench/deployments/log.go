@@ -30,6 +30,8 @@ var (
 		eventstore.TypeOf[withdrawn]("account.withdrawn"),
 	)
 	account = aggregate.Define("account", func(balance int64, e event) int64 { return balance + e.change() }, events)
+	// owned is the same aggregate with the state of the shape State.
+	owned = aggregate.Define("account", profile.evolve, events)
 )
 
 // history is a log in which the accounts take turns. Account n is opened, and then alternately receives n + 1 cents and

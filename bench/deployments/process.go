@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/bench/child"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
@@ -98,7 +99,7 @@ func (o order) carryOut(ctx context.Context) (u usage, _ error) {
 	}
 	began := time.Now()
 	if o.ByHand {
-		err := o.Shape.replayByHand(ctx, pool)
+		err := o.replayByHand(ctx, pool)
 		return usage{Elapsed: time.Since(began)}, err
 	}
 	app := o.newApp(pool)
@@ -116,7 +117,7 @@ func (o order) carryOut(ctx context.Context) (u usage, _ error) {
 			return app.WaitIdle(ctx)
 		case o.UntilHead:
 			err = await(ctx, pool, "SELECT coalesce(min(floor), 0) >= $2 FROM daybook.segments WHERE version = $1", o.Version, o.History.size())
-		case o.Version == 1:
+		case o.viewVersion() == 1:
 			err = app.WaitIdle(ctx)
 		default:
 			err = awaitSwitch(ctx, pool, o.Version)
@@ -135,11 +136,19 @@ func (o order) newApp(pool *pgxpool.Pool) *daybook.App {
 		logger = slog.New(slog.DiscardHandler)
 	}
 	app := daybook.New(pool, daybook.Config{Logger: logger, Tenants: o.History.Tenants > 0})
-	daybook.Command(app, "account.deposit", daybook.Aggregate(app, account), func(c deposit, _ int64) ([]event, error) {
+	if o.Shape == State {
+		addDeposit(app, owned)
+	} else {
+		addDeposit(app, account)
+	}
+	app.Project(o.views()...)
+	return app
+}
+
+func addDeposit[S any](app *daybook.App, t *aggregate.Type[S, event]) {
+	daybook.Command(app, "account.deposit", daybook.Aggregate(app, t), func(c deposit, _ S) ([]event, error) {
 		return []event{deposited(c)}, nil
 	})
-	app.Project(o.Shape.views(o.Version, o.Poison)...)
-	return app
 }
 
 // sendUntilSwitch deposits single cents until the new version is active.
