@@ -218,9 +218,18 @@ func (b *bulkFold) addDirectRows(ctx context.Context, db pgsql.DB, block *eventl
 // foldDirectly runs the direct steps. It leaves the stored form of an exact view's rows to [viewPlan.checkStates].
 func (b *bulkFold) foldDirectly(block *eventlog.Block, folds []directFold) (err error) {
 	p, c, d, i := &b.buffer, b.buffer.c, &decoded{event: &b.direct.event}, 0
+	inFold := false
 	defer func() {
-		if err != nil {
-			err = &consumer.FoldError{At: eventstore.PositionAt(block.Positions[i]), Err: err}
+		if err == nil {
+			return
+		}
+		// A fold that panics has not changed a state without references, so the earlier events need no second run.
+		intact := inFold && !c.exact && isImmutable(c.stateSlice.Elem())
+		err = &consumer.FoldError{At: eventstore.PositionAt(block.Positions[i]), Err: err, Intact: intact}
+		for n := range p.rows {
+			if r := &p.rows[n]; !r.stored && !r.folded && r.lastEvent == 0 { // only a later event has this key
+				r.gone = true
+			}
 		}
 	}()
 	defer consumer.Recover(&err, "projection: a fold of view ", c.view.name)
@@ -232,7 +241,9 @@ func (b *bulkFold) foldDirectly(block *eventlog.Block, folds []directFold) (err 
 				return err
 			}
 		}
+		inFold = true
 		f.apply(d, nil, r.state)
+		inFold = false
 		if r.lastEvent, r.unchecked = 1, c.exact; b.direct.normalizes {
 			p.pass = wire.Pass{}
 			if err := c.normalize(r, &p.pass); err != nil {

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"encoding/json"
+	"errors"
 	"reflect"
 	"runtime"
 	"sync/atomic"
@@ -14,7 +15,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/logscan"
@@ -81,32 +84,57 @@ func TestViewsOfOnePageDecodeImmutablePayloadsOnce(t *testing.T) {
 }
 
 // addLog passes the whole log to b as one part of a scan, and returns its block.
-func (w *fixture) addLog(b *bulkFold) *eventlog.Block {
+func (w *fixture) addLog(b *bulkFold) (*eventlog.Block, error) {
 	_, err := w.store.SafeHead(w.t.Context())
 	livetest.Check(w.t, err)
 	scan := logscan.Scan{Source: w.store.Log(), End: eventlog.Unbounded, Batch: 100}
 	part, err := scan.Join(0, b.buffer.c.names, b.Needs()).Next(w.t.Context(), 0)
 	livetest.Check(w.t, err)
 	_, err = b.AddPart(w.t.Context(), w.pool, part)
-	livetest.Check(w.t, err)
-	return part.Block
+	return part.Block, err
 }
 
 func TestRowsKeepNoBlockInMemory(t *testing.T) {
 	t.Parallel()
 	type origin struct{ Category, ID string }
-	v := View[origin, origin]{Name: "origins", Version: 1, Events: testEvents, Folds: []Fold[origin, origin]{On(
+	v := View[origin, string]{Name: "origins", Version: 1, Events: testEvents, Folds: []Fold[origin, string]{On(
 		func(e Event[added]) origin { return origin(e.Stream) },
-		func(_ origin, e Event[added]) origin { return origin(e.Stream) })}}
+		func(_ string, e Event[added]) string { return e.Stream.ID })}}
 	w := newFixture(t, v)
 	w.append("a", firstNumbers(20)...)
 	c, err := v.compile()
 	livetest.Check(t, err)
 	b := c.newBulk()
-	buffer := weak.Make(unsafe.StringData(w.addLog(b).Stream(0)))
+	block, err := w.addLog(b)
+	livetest.Check(t, err)
+	buffer := weak.Make(unsafe.StringData(block.Stream(0)))
 	runtime.GC()
 	if buffer.Value() != nil || b.Rows() != 1 {
 		t.Errorf("got %d rows, want one that does not refer to the block", b.Rows())
+	}
+}
+
+// The first bulk only finds that some state cannot be stored. The next one names the event.
+func TestStateViewBlamesTheEventOfAnUnstorableState(t *testing.T) {
+	t.Parallel()
+	name, _ := testEvents.TypeName(reflect.TypeFor[added]())
+	type state struct{ Ratios []float64 }
+	typ := aggregate.Define(stream("a").Category, func(s state, e added) state { return state{append(s.Ratios, 1/float64(e.N))} },
+		eventstore.NewCatalog(eventstore.TypeOf[added](name)))
+	v := View[string, state]{Name: "ratios", Version: 1, Folds: StateOf(typ)}
+	w := newFixture(t, v)
+	w.append("a", added{1}, added{0}, added{2})
+	c, err := v.compile()
+	livetest.Check(t, err)
+	first := c.newBulk()
+	_, err = w.addLog(first)
+	livetest.Check(t, err)
+	if pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error { return first.Flush(t.Context(), tx) }) == nil {
+		t.Fatal("an infinite number was stored as JSON")
+	}
+	_, err = w.addLog(c.newBulk())
+	if failed, ok := errors.AsType[*consumer.FoldError](err); !ok || failed.At.Ordinal() != 2 {
+		t.Errorf("got %v, want a failure at position 2", err)
 	}
 }
 

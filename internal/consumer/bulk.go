@@ -178,8 +178,14 @@ func (l *batchLoop) addToBulk(f *filling, batch Batch) (full bool, err error) {
 	if c, add := l.callOf(batch, f.Bulk); c.events > 0 {
 		var isFull bool // an abandoned call may still set it
 		r, err := l.attemptCall(l.work, c, func(ctx context.Context, r *attemptResult) { isFull, r.err = add(ctx) })
-		if err := cmp.Or(err, r.err); err != nil {
-			return false, l.failIn(batch, from, f.to, err)
+		if err = cmp.Or(err, r.err); err != nil {
+			err = l.failIn(batch, from, f.to, err)
+			if failed, ok := errors.AsType[*FoldError](err); ok && failed.Intact {
+				f.to, f.cut = from.Raise(l.Partitions, eventstore.PositionAt(failed.At.Ordinal()-1), nil), true
+				f.events -= len(batch.part.Indexes) - len(batch.part.Upto(f.to.Floor().Ordinal()).Indexes)
+				return true, nil
+			}
+			return false, err
 		}
 		full = f.memory.resize(f.Size()) || isFull
 	}

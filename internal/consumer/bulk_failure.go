@@ -15,6 +15,9 @@ import (
 type FoldError struct {
 	At  eventstore.Position
 	Err error
+	// Intact reports that the Bulk has exactly the result of the events before At, and can be flushed. Only
+	// [BlockBulk.AddPart] may set it.
+	Intact bool
 }
 
 func (e *FoldError) Error() string { return e.Err.Error() }

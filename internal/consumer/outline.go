@@ -21,7 +21,7 @@ func (l *batchLoop) readOutline(o *outline, first, last int64) error {
 	log := l.eventLog()
 	var read eventlog.Outline
 	var err error
-	if last-first < eventlog.MaxExtent { // the next batches end nearby
+	if last-first < eventlog.MaxExtent && (o.last == 0 || last-o.last < eventlog.MaxExtent) { // the next questions are probably nearby too
 		var final int64
 		final, err = log.Final(l.work)
 		last = max(last, min(final, last+2*eventlog.MaxExtent))

@@ -27,7 +27,7 @@ import (
 
 // Law 3, for the folds of payloads, and for the scan that reads only what the folds need.
 func TestFoldsOfPayloadsEqualTheirModel(t *testing.T) {
-	checkExactly(t, max(testscale.N(200), 4), func(r *rapid.T) {
+	checkExactly(t, max(testscale.N(200), 6), func(r *rapid.T) {
 		program := payloadDrawProgram(r)
 		if !t.Run("program", program.run) {
 			r.Fatalf("the law fails for %+v", program.Views)
@@ -154,9 +154,16 @@ func (p payloadProgram) store(t *testing.T, store eventstore.Store, pool *pgxpoo
 	return pause, end
 }
 
+// outlastBulk takes longer than a bulk of few rows may be filled.
+func outlastBulk() { time.Sleep(2100 * time.Millisecond) }
+
 func (p payloadProgram) definitions(version int, poisonous *atomic.Bool) (views []projection.Definition) {
 	for _, v := range p.Views {
+		slow := sync.OnceFunc(outlastBulk)
 		view := v.view(version, func(value int) {
+			if value == v.SlowAt {
+				slow()
+			}
 			if value == v.PoisonAt && poisonous.Load() {
 				panic("poison")
 			}

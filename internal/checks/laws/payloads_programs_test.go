@@ -111,6 +111,7 @@ type payloadSpec struct {
 	Global, Gone bool
 	Discard      int // the position of an event that it leaves out
 	PoisonAt     int // after the pause, its fold panics for this value until the view has reached the end of the log
+	SlowAt       int // its fold takes so long for this value, once, that a bulk ends in the middle of a scan
 }
 
 type payloadProgram struct {
@@ -169,6 +170,8 @@ func payloadDrawProgram(t *rapid.T) payloadProgram {
 			v.Discard = target
 		case 2:
 			v.PoisonAt, v.Factor = target, 3 // it must reach the end of the log
+		case 3:
+			v.SlowAt = target
 		}
 		p.Views = append(p.Views, v)
 	}

@@ -131,9 +131,12 @@ func (p scanProgram) store(t *testing.T, store eventstore.Store) (end int64) {
 // definitions returns one version of the views.
 func (p scanProgram) definitions(version int, start *scanStart, healed *atomic.Bool) (views []projection.Definition) {
 	for _, v := range p.Views {
-		pass := start.gate(v)
+		pass, slow := start.gate(v), sync.OnceFunc(outlastBulk)
 		views = append(views, v.view(version, func(r scanRow, position int) scanRow {
 			pass(position)
+			if v.Segments > 1 && position > 100 && p.BatchSize%2 == 0 { // its feed continues with the scan after that bulk
+				slow()
+			}
 			if position == v.PoisonAt && !healed.Load() {
 				if v.Poison == scanPanics {
 					panic("poison")

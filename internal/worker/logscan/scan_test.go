@@ -133,7 +133,7 @@ func TestRiderGetsNothingThatWasReadBeforeItJoined(t *testing.T) {
 
 func TestStalledRiderHoldsNeitherOthersNorMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := &fakeLog{length: 5000, data: make([]byte, 100<<10)}
+		log := &fakeLog{length: 600, data: make([]byte, 100<<10)}
 		scan := newScan(log, 3)
 		stalled := scan.Join(0, allTypes, 0)
 		began := time.Now()
@@ -149,7 +149,7 @@ func TestStalledRiderHoldsNeitherOthersNorMemory(t *testing.T) {
 }
 
 func TestPagesShrinkForLargeEventsAndLeaveOutUnwantedOnes(t *testing.T) {
-	for _, log := range []*fakeLog{{length: 3000}, {length: 300, data: make([]byte, 1<<20)}} {
+	for _, log := range []*fakeLog{{length: 3000}, {length: 150, data: make([]byte, 1<<20)}} {
 		synctest.Test(t, func(t *testing.T) {
 			ride(t, newScan(log, 30).Join(0, allTypes[:1], 0), log, 0)
 			if read := log.read.Load(); read > log.length/3+40 {
