@@ -295,7 +295,8 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 			return nil
 		}
 	}
-	if b.IsView() && (s.bound == nil || !b.IsShadow()) { // [Runner.CatchUp] gives each shadow an end of its own
+	// ByTenant changes the events of the source, and [Runner.CatchUp] gives each shadow an end of its own.
+	if d.bulk != nil && !spec.ByTenant && (s.bound == nil || !b.IsShadow()) {
 		spec.Rebuild.Scan = func() *logscan.Scan {
 			if inBulk() && !latest().Complete { // a complete version may have readers, or a switch may wait for it
 				return s.scan
