@@ -7,20 +7,18 @@
 //
 //	type Balance struct{ Cents int64 }
 //
-//	func (b Balance) deposited(e projection.Event[account.Deposited]) Balance {
-//		b.Cents += e.Payload.Cents
-//		return b
-//	}
+//	func (b Balance) deposited(e account.Deposited) Balance { return Balance{b.Cents + e.Cents} }
 //
 //	var Balances = projection.View[string, Balance]{
 //		Name: "balances", Version: 1, Events: account.Events,
 //		Folds: []projection.Fold[string, Balance]{
-//			projection.On(projection.ByStream, Balance.deposited),
-//			projection.On(projection.ByStream, Balance.withdrawn),
+//			projection.Of(Balance.deposited),
+//			projection.Of(Balance.withdrawn),
 //		},
 //	}
 //
-// For any other read model, define a [Projection], whose handlers run your own SQL.
+// [Of] keys the rows by stream, and [By] by a function. [On] gives a fold the whole [Event]. For any other read model,
+// define a [Projection], whose handlers run your own SQL.
 //
 // # Run it
 //

@@ -73,8 +73,8 @@ const (
 var Balances = projection.View[string, int64]{
 	Name: "account_balances", Version: 1, Events: Type.Catalog(), StoreSchema: storeSchema, Schema: viewSchema,
 	Folds: []projection.Fold[string, int64]{
-		projection.On(projection.ByStream, func(b int64, e projection.Event[Deposited]) int64 { return b + e.Payload.Amount }),
-		projection.On(projection.ByStream, func(b int64, e projection.Event[Withdrawn]) int64 { return b - e.Payload.Amount }),
+		projection.Of(func(b int64, e Deposited) int64 { return b + e.Amount }),
+		projection.Of(func(b int64, e Withdrawn) int64 { return b - e.Amount }),
 	},
 }
 

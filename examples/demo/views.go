@@ -17,17 +17,16 @@ func orderView(schema string) projection.View[string, order.Status] {
 	return projection.View[string, order.Status]{
 		Name: "orders", Version: 1, Events: order.Events, Segments: 2, StoreSchema: schema, Schema: viewSchema(schema),
 		Folds: []projection.Fold[string, order.Status]{
-			setStatus(projection.ByStream[order.Submitted], order.StatusOpen),
-			setStatus(projection.ByStream[order.Sent], order.StatusSent),
-			setStatus(projection.ByStream[order.Confirmed], order.StatusConfirmed),
-			setStatus(projection.ByStream[order.Cancelled], order.StatusCancelled),
+			setStatus[order.Submitted](order.StatusOpen),
+			setStatus[order.Sent](order.StatusSent),
+			setStatus[order.Confirmed](order.StatusConfirmed),
+			setStatus[order.Cancelled](order.StatusCancelled),
 		},
 	}
 }
 
-// setStatus takes its key from the caller. Generic code would wrap ByStream, and Daybook could then not rebuild one stream.
-func setStatus[E any](key func(projection.Event[E]) string, status order.Status) projection.Fold[string, order.Status] {
-	return projection.On(key, func(order.Status, projection.Event[E]) order.Status { return status })
+func setStatus[E any](status order.Status) projection.Fold[string, order.Status] {
+	return projection.Of(func(order.Status, E) order.Status { return status })
 }
 
 // salesView holds the quantity shipped of each item.
@@ -35,7 +34,7 @@ func salesView(schema string) projection.View[string, int64] {
 	return projection.View[string, int64]{
 		Name: "sales", Version: 1, Events: stock.Events, StoreSchema: schema, Schema: viewSchema(schema),
 		Folds: []projection.Fold[string, int64]{
-			projection.On(projection.ByStream, func(n int64, e projection.Event[stock.Shipped]) int64 { return n + e.Payload.Quantity }),
+			projection.Of(func(n int64, e stock.Shipped) int64 { return n + e.Quantity }),
 		},
 	}
 }

@@ -46,7 +46,7 @@ func register[E interface{ payment() Payment }](app *daybook.App, schema string,
 	app.Project(projection.View[string, Payment]{
 		Name: "payments", Version: 1, Events: events, StoreSchema: schema, Schema: schema + "_views",
 		Folds: []projection.Fold[string, Payment]{
-			projection.On(projection.ByStream, func(_ Payment, e projection.Event[E]) Payment { return e.Payload.payment() }),
+			projection.Of(func(_ Payment, e E) Payment { return e.payment() }),
 		},
 	})
 	return daybook.Aggregate(app, aggregate.Define("fine", func(cents int64, e E) int64 { return cents + e.payment().Cents }, events))

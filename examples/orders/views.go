@@ -26,12 +26,12 @@ func ordersView(storeSchema, schema string) projection.View[string, orderRow] {
 	return projection.View[string, orderRow]{
 		Name: "sales_orders", Version: 1, Events: events, StoreSchema: storeSchema, Schema: schema,
 		Folds: []projection.Fold[string, orderRow]{
-			projection.On(projection.ByStream, func(o orderRow, e projection.Event[OrderPlaced]) orderRow {
-				o.Price, o.Items, o.PlacedAt = e.Payload.Price, len(e.Payload.Items), e.Payload.At
+			projection.Of(func(o orderRow, e OrderPlaced) orderRow {
+				o.Price, o.Items, o.PlacedAt = e.Price, len(e.Items), e.At
 				return o
 			}),
-			projection.On(projection.ByStream, func(o orderRow, e projection.Event[OrderPaid]) orderRow {
-				o.PaidAt = &e.Payload.At
+			projection.Of(func(o orderRow, e OrderPaid) orderRow {
+				o.PaidAt = &e.At
 				return o
 			}),
 			projection.OnEach(ordersInPackage, func(id string, o orderRow, e projection.Event[PackageDelivered]) orderRow {

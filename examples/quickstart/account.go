@@ -84,12 +84,8 @@ type Balance struct{ Cents int64 }
 var Balances = projection.View[string, Balance]{
 	Name: "balance", Version: 1, Events: Events,
 	Folds: []projection.Fold[string, Balance]{
-		projection.On(projection.ByStream, func(b Balance, e projection.Event[Deposited]) Balance {
-			return Balance{b.Cents + e.Payload.Cents}
-		}),
-		projection.On(projection.ByStream, func(b Balance, e projection.Event[Withdrawn]) Balance {
-			return Balance{b.Cents - e.Payload.Cents}
-		}),
+		projection.Of(func(b Balance, e Deposited) Balance { return Balance{b.Cents + e.Cents} }),
+		projection.Of(func(b Balance, e Withdrawn) Balance { return Balance{b.Cents - e.Cents} }),
 	},
 }
 

@@ -28,12 +28,8 @@ func registerSecondVersion(app *daybook.App) {
 		Name: "balance", Version: 2, Events: Events, // the version was 1
 		CompatibleWith: 1, // Cents means the same in both
 		Folds: []projection.Fold[string, Balance]{
-			projection.On(projection.ByStream, func(b Balance, e projection.Event[Deposited]) Balance {
-				return Balance{b.Cents + e.Payload.Cents, b.Deposits + 1}
-			}),
-			projection.On(projection.ByStream, func(b Balance, e projection.Event[Withdrawn]) Balance {
-				return Balance{b.Cents - e.Payload.Cents, b.Deposits}
-			}),
+			projection.Of(func(b Balance, e Deposited) Balance { return Balance{b.Cents + e.Cents, b.Deposits + 1} }),
+			projection.Of(func(b Balance, e Withdrawn) Balance { return Balance{b.Cents - e.Cents, b.Deposits} }),
 		},
 	})
 	// endregion

@@ -22,21 +22,16 @@ import (
 
 type AccountDay struct{ Account, Day string }
 
-type Spent struct {
-	Cents  int64
-	LastAt time.Time // the column last_at
-}
+type Spent struct{ Cents int64 }
 
-func byDay(e projection.Event[Withdrawn]) AccountDay {
-	return AccountDay{Account: e.Stream.ID, Day: e.RecordedAt.Format(time.DateOnly)}
+func byDay(_ Withdrawn, from projection.Origin) AccountDay {
+	return AccountDay{Account: from.Stream.ID, Day: from.RecordedAt.Format(time.DateOnly)}
 }
 
 var Spending = projection.View[AccountDay, Spent]{
 	Name: "spending", Version: 1, Events: Events,
 	Folds: []projection.Fold[AccountDay, Spent]{
-		projection.On(byDay, func(s Spent, e projection.Event[Withdrawn]) Spent {
-			return Spent{Cents: s.Cents + e.Payload.Cents, LastAt: e.RecordedAt}
-		}),
+		projection.By(byDay, func(s Spent, e Withdrawn) Spent { return Spent{s.Cents + e.Cents} }),
 	},
 	Indexes: [][]string{{"day", "cents"}},
 }

@@ -32,7 +32,7 @@ var (
 	Balances    = projection.View[string, int64]{
 		Name: "balance", Version: 1, Events: Events,
 		Folds: []projection.Fold[string, int64]{
-			projection.On(projection.ByStream, func(balance int64, e projection.Event[Posted]) int64 { return balance + e.Payload.Cents }),
+			projection.Of(func(balance int64, e Posted) int64 { return balance + e.Cents }),
 		},
 	}
 )

@@ -27,16 +27,16 @@ type Sum struct {
 	Amount decimal.Decimal
 }
 
-func placeKey(e projection.Event[account.Posted]) Place {
-	return Place{Account: e.Stream.ID, Commodity: e.Payload.Commodity}
+func placeKey(e account.Posted, from projection.Origin) Place {
+	return Place{Account: from.Stream.ID, Commodity: e.Commodity}
 }
 
-func dayKey(e projection.Event[account.Posted]) Day {
-	return Day{Account: e.Stream.ID, Commodity: e.Payload.Commodity, Date: e.Payload.Date}
+func dayKey(e account.Posted, from projection.Origin) Day {
+	return Day{Account: from.Stream.ID, Commodity: e.Commodity, Date: e.Date}
 }
 
-func (s Sum) posted(e projection.Event[account.Posted]) Sum {
-	sum, err := journal.Add(s.Amount, e.Payload.Amount)
+func (s Sum) posted(e account.Posted) Sum {
+	sum, err := journal.Add(s.Amount, e.Amount)
 	if err != nil {
 		panic(err) // accounts refuse such amounts, and a stopped view is better than a wrong one
 	}
@@ -49,14 +49,14 @@ func (s Sum) isZero() bool { return s.Amount.IsZero() }
 // topic delivers each account separately.
 var Balances = projection.View[Place, Sum]{
 	Name: "balances", Version: 1, Events: account.Events, FromLog: true,
-	Folds: []projection.Fold[Place, Sum]{projection.On(placeKey, Sum.posted)},
+	Folds: []projection.Fold[Place, Sum]{projection.By(placeKey, Sum.posted)},
 	Gone:  Sum.isZero,
 }
 
 // Movements has a row per account, commodity and day. It reads the log for the same reason.
 var Movements = projection.View[Day, Sum]{
 	Name: "movements", Version: 1, Events: account.Events, FromLog: true,
-	Folds: []projection.Fold[Day, Sum]{projection.On(dayKey, Sum.posted)},
+	Folds: []projection.Fold[Day, Sum]{projection.By(dayKey, Sum.posted)},
 	Gone:  Sum.isZero,
 }
 
@@ -70,13 +70,13 @@ type Summary struct {
 	ReversedBy string
 }
 
-func (s Summary) recorded(e projection.Event[entry.Recorded]) Summary {
-	s.Date, s.Description, s.Postings, s.Reverses = e.Payload.Date, e.Payload.Description, len(e.Payload.Postings), e.Payload.Reverses
+func (s Summary) recorded(e entry.Recorded) Summary {
+	s.Date, s.Description, s.Postings, s.Reverses = e.Date, e.Description, len(e.Postings), e.Reverses
 	return s
 }
 
-func (s Summary) reversed(e projection.Event[entry.Reversed]) Summary {
-	s.ReversedBy = e.Payload.By
+func (s Summary) reversed(e entry.Reversed) Summary {
+	s.ReversedBy = e.By
 	return s
 }
 
@@ -84,8 +84,8 @@ func (s Summary) reversed(e projection.Event[entry.Reversed]) Summary {
 var Entries = projection.View[string, Summary]{
 	Name: "entries", Version: 2, CompatibleWith: 1, Events: entry.Events,
 	Folds: []projection.Fold[string, Summary]{
-		projection.On(projection.ByStream, Summary.recorded),
-		projection.On(projection.ByStream, Summary.reversed),
+		projection.Of(Summary.recorded),
+		projection.Of(Summary.reversed),
 	},
 	Search:  []string{"description"},
 	Indexes: [][]string{{"date"}},
