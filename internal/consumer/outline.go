@@ -11,17 +11,19 @@ type outline struct {
 	eventlog.Outline
 	// It answers for the events from first on, and for the ends of transactions up to last.
 	first, last int64
+	asked       int64 // the last position of the latest question
 }
 
 // readOutline lets o answer for the events from first on, and for the positions up to last, which the worker has read.
 func (l *batchLoop) readOutline(o *outline, first, last int64) error {
-	if o.first <= first && last <= o.last {
+	nearby := o.asked == 0 || last-o.asked < eventlog.MaxExtent
+	if o.asked = last; o.first <= first && last <= o.last {
 		return nil
 	}
 	log := l.eventLog()
 	var read eventlog.Outline
 	var err error
-	if last-first < eventlog.MaxExtent && (o.last == 0 || last-o.last < eventlog.MaxExtent) { // the next questions are probably nearby too
+	if last-first < eventlog.MaxExtent && nearby { // the next questions are probably nearby too
 		var final int64
 		final, err = log.Final(l.work)
 		last = max(last, min(final, last+2*eventlog.MaxExtent))
@@ -32,7 +34,7 @@ func (l *batchLoop) readOutline(o *outline, first, last int64) error {
 	if err != nil {
 		return l.sourceError(err)
 	}
-	*o = outline{read, first, last}
+	*o = outline{read, first, last, o.asked}
 	return nil
 }
 

@@ -149,7 +149,7 @@ func (l *batchLoop) completeQueue(key parking.BlockedKey, q queuePage, size func
 		if err != nil {
 			return Batch{}, l.sourceError(err)
 		}
-		batch := Batch{Events: q.events, backlog: &backlogSlice{key, q.through}, outline: &outline{read, 0, math.MaxInt64}}
+		batch := Batch{Events: q.events, backlog: &backlogSlice{key, q.through}, outline: &outline{Outline: read, last: math.MaxInt64}}
 		batch.backlog.Last = eventstore.PositionAt(math.MaxInt64)
 		if q.last {
 			batch.backlog.Last = q.through // the key is released there

@@ -23,6 +23,7 @@ import (
 // These limits bound memory, however many windows are open or fire.
 const (
 	chunkRows = 20_000   // rows folded at once
+	bulkRows  = 50_000   // of one bulk transaction, whose end costs a search for open appends
 	bulkBytes = 16 << 20 // payloads of one bulk transaction
 	itemBytes = 600      // an estimate for an item with its event, without the payload
 )
@@ -210,7 +211,7 @@ func (k *bulk[S]) Add(_ context.Context, _ pgsql.DB, events []eventstore.Recorde
 		k.bytes += len(events[i].Data)
 	}
 	k.items, err = k.spec.decode(k.items, events)
-	return len(k.items)*k.spec.perEvent >= chunkRows || k.bytes >= bulkBytes, err
+	return len(k.items)*k.spec.perEvent >= bulkRows || k.bytes >= bulkBytes, err
 }
 
 // Rows implements [consumer.Bulk]. Only Flush finds the rows of the items.
