@@ -12,6 +12,7 @@
 //   - logscan: one read of old events for all views that a process builds.
 //   - demand: when workers store their progress, and how waiters ask for it.
 //   - feed: one polling read for all watchers of a view, or for all callers that wait for a saga.
+//   - headroom: how many calls an outside party can take beyond those of the fixed workers.
 //   - progress: the state, lag and pending work of consumers.
 //   - report: the report in which each process stores the progress and failures of its workers; the ID of the running
 //     executable.
