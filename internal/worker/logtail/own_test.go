@@ -32,7 +32,7 @@ func (l *fakeLog) fromMemory(t *testing.T, ctx context.Context, after int64) (po
 	q := eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: eventstore.PositionAt(after), Limit: 1000}
 	page, err := l.ReadOutbox(ctx, q, func(bool) (eventstore.OutboxPage, error) { return eventstore.OutboxPage{Through: q.After}, nil })
 	if err != nil {
-		t.Fatal(err)
+		t.Error(err)
 	}
 	for _, m := range page.Messages {
 		positions = append(positions, m.Position.Ordinal())
