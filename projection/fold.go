@@ -203,10 +203,7 @@ func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int
 		return dst, upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 	}
 	parts, err := d.catalog.DecodeAll(*e)
-	if short := e.ShortStream(); short != e.Stream && !d.storedIDs {
-		e = new(*e)
-		e.Stream = short
-	}
+	e = d.asSeen(e)
 	for _, part := range parts {
 		if part.ID != e.ID {
 			e = new(*e)
@@ -215,4 +212,13 @@ func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int
 		dst = append(dst, decoded{i, e, part.Payload})
 	}
 	return dst, err
+}
+
+// asSeen returns e with the stream ID that folds see. It copies e if that differs.
+func (d *decoder) asSeen(e *eventstore.RecordedEvent) *eventstore.RecordedEvent {
+	if short := e.ShortStream(); short != e.Stream && !d.storedIDs {
+		e = new(*e)
+		e.Stream = short
+	}
+	return e
 }

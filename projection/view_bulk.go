@@ -134,7 +134,9 @@ func (b *bulkFold) endPage() {
 	b.average = b.size / max(len(b.sizes), 1)
 	clear(p.steps)
 	clear(b.direct.steps)
-	p.steps, b.direct.steps, p.events = p.steps[:0], b.direct.steps[:0], nil
+	p.steps = p.steps[:0]
+	b.direct.steps = b.direct.steps[:0]
+	p.events = nil
 }
 
 func (b *bulkFold) measure(at int) {

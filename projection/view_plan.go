@@ -25,6 +25,7 @@ import (
 type viewPlan struct {
 	c      *compiled
 	events []eventstore.RecordedEvent
+	shared []any // the decoded payloads of some of the events that are being added
 	steps  []step
 	index  keyIndex // into keys and rows
 	keys   []rowKey
@@ -136,7 +137,11 @@ func (p *viewPlan) addEvents(events []eventstore.RecordedEvent) (err error) {
 		if !p.c.filter.passes(&events[i]) {
 			continue
 		}
-		parts, err = p.c.decode(parts[:0], events, i)
+		if i < len(p.shared) && p.shared[i] != nil {
+			parts = append(parts[:0], decoded{i, p.c.asSeen(&events[i]), p.shared[i]})
+		} else {
+			parts, err = p.c.decode(parts[:0], events, i)
+		}
 		for n := 0; n < len(parts) && err == nil; n++ {
 			parts[n].index += first
 			err = p.visit(&parts[n], n, &scratch)

@@ -30,6 +30,8 @@ const streamBytes = 48
 type directFolds struct {
 	byType map[string]directFold // by the current name of an event type
 	steps  []directStep
+	// immutable has the current names of the event types whose payloads no fold can change.
+	immutable map[string]bool
 	// streams has the rows of the stored stream names that are known to be usual. It is nil unless all folds treat a stream alike.
 	streams map[string]int32
 	// normalizes is false if a state needs no normalizing after each event.
@@ -51,7 +53,11 @@ type directStep struct {
 }
 
 func (c *compiled) newDirectFolds() directFolds {
-	d := directFolds{byType: map[string]directFold{}}
+	d := directFolds{byType: map[string]directFold{}, immutable: map[string]bool{}}
+	for t := range c.folds {
+		name, _ := c.catalog.TypeName(t)
+		d.immutable[name] = isImmutable(t)
+	}
 	// Normalizing a document is only quick with all steps of its row at hand.
 	if !c.exact && slices.ContainsFunc(c.table.Values, func(column mapping.Column) bool { return column.IsDocument() }) || c.metUnstorable.Load() {
 		return d
@@ -64,7 +70,7 @@ func (c *compiled) newDirectFolds() directFolds {
 	d.normalizes = !c.exact && (!hasFixedSize(c.stateSlice.Elem()) || slices.ContainsFunc(c.table.Values, func(column mapping.Column) bool { return column.Normalize != nil }))
 	for t, folds := range c.folds {
 		if name, _ := c.catalog.TypeName(t); len(folds) == 1 && folds[0].key != nil {
-			d.byType[name] = directFold{folds[0], isImmutable(t)}
+			d.byType[name] = directFold{folds[0], d.immutable[name]}
 		}
 	}
 	return d
@@ -106,7 +112,26 @@ func (b *bulkFold) AddPart(ctx context.Context, db pgsql.DB, part logscan.Part) 
 	if err != nil {
 		return false, err
 	}
+	b.buffer.shared = b.direct.sharedPayloads(b.buffer.c, part, rest)
+	defer func() { b.buffer.shared = nil }()
 	return b.Add(ctx, db, events)
+}
+
+// sharedPayloads returns the payloads that the views share for some events of a part, and nil for each of the others.
+func (d *directFolds) sharedPayloads(c *compiled, part logscan.Part, indexes []int32) (payloads []any) {
+	shared := part.Payloads(c.catalog)
+	if shared == nil || part.Block.Personal {
+		return nil
+	}
+	defer func() { _ = recover() }() // Add meets the panic again
+	payloads = make([]any, len(indexes))
+	for n, i := range indexes {
+		if d.immutable[part.Block.Types[part.Block.Kinds[i]]] {
+			payloads[n] = d.decode(c, part.Block, int(i), directFold{immutable: true}, shared)
+		}
+	}
+	d.event = eventstore.RecordedEvent{}
+	return payloads
 }
 
 // load sets the parts of d.event that a function needs to those of event i. It leaves the tenant out of the stream's ID.
