@@ -17,7 +17,9 @@ const (
 	// so they settle where the two are equal. Beyond doubtful, the usual latency is measured again in the next period.
 	doubtful, tolerated = 1.2, 1.4
 	// A period lasts for minPeriod, times periodStep as often as it takes to exceed periodCalls usual latencies.
-	minPeriod, periodStep, periodCalls = 20 * time.Second, 8, 16
+	minPeriod   = 20 * time.Second
+	periodStep  = 8
+	periodCalls = 16
 	// minSamples is the least size of a round.
 	minSamples = 16
 	// Calls that are quicker than minLatency need no places.
@@ -182,7 +184,9 @@ func (w *Window) nextPeriod(now time.Time) time.Time {
 
 // restart gives up three quarters of the places, and measures the usual latency again once their calls have ended.
 func (w *Window) restart(now time.Time) {
-	w.places, w.usual, w.restartAt = w.places/4, 0, time.Time{}
+	w.places /= 4
+	w.usual = 0
+	w.restartAt = time.Time{}
 	w.round = round{number: w.round.number + 1, notBefore: now.Add(w.latency)}
 }
 
