@@ -90,6 +90,7 @@ func (d *Dispatcher) declaredReceiver(e *entry) queue.Receiver {
 func (s *scheduler) countFailure(e *entry) bool {
 	lane := e.turn.lane
 	s.mu.Lock()
+	e.turn.ticket.Failed = true
 	if e.receiver == nil {
 		lane.NoteFailedKey(e.event.PartitionKey)
 		s.mu.Unlock()
@@ -106,7 +107,7 @@ func (s *scheduler) countFailure(e *entry) bool {
 			laneAttributes(lane.Lane)...)
 	}
 	s.protectionChanged(lane)
-	return failure.AdmitsRetry && !s.board.Paused[lane.Type]
+	return failure.AdmitsRetry && !e.turn.ticket.HasCeiling() && !s.board.Paused[lane.Type]
 }
 
 // The methods below need mu.

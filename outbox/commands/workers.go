@@ -156,10 +156,10 @@ func (s *scheduler) recordFailure(e *entry) bool {
 	lane, now := e.turn.lane, s.clock.now()
 	if lane.Fail(e.event.PartitionKey, e.retry.failures == 0, now) {
 		s.log.Warn("commands keep failing, so their circuit breaker has opened: one is tried per second until one succeeds; "+
-			"if the type serves several receivers and only some are down, name them with bus.Receiver", laneAttributes(lane.Lane)...)
+			"if the provider has a quota, declare it with bus.Limit; if the type serves several receivers and only some are down, name them with bus.Receiver", laneAttributes(lane.Lane)...)
 	}
 	s.protectionChanged(lane)
-	return lane.AdmitsRetry(now) && !s.board.Paused[lane.Type]
+	return lane.AdmitsRetry(now) && !e.turn.ticket.HasCeiling() && !s.board.Paused[lane.Type]
 }
 
 // recordSuccess reverses [scheduler.recordFailure]. The caller holds mu.

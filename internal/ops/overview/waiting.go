@@ -162,7 +162,7 @@ func (r *Reading) checkWaiting(c Consumer) {
 			r.report(about, escalate(lasting && about.Age < retryGrace, severityAfter(about.Age), Warning), BreakerOpen,
 				fmt.Sprintf("The circuit breaker of command type %s%s has been open for %s, and holds %s.", name, w.describeTenants(), Span(about.Age), lag.describe("command")),
 				"Restore the service that the handler calls, or fix the handler. One attempt runs every second, and the first success closes the breaker. "+
-					"If the type serves several receivers and only some are down, name them with bus.Receiver.")
+					"If it has a quota, declare that with bus.Limit. If the type serves several receivers and only some are down, name them with bus.Receiver.")
 		case w.Cause == queue.ForReceiver && lag.Age >= keepingUp:
 			r.reportReceivers(about, w)
 		case w.Cause == queue.ForHandler:

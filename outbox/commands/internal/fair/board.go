@@ -83,6 +83,7 @@ type Lane[T comparable] struct {
 
 	laneReceivers
 	stems               stems
+	ceiling             *ceiling // for the calls without a receiver; nil unless its type calls out
 	tenant, commandType *share
 	running             int
 	quick               int // commands that have finished quickly since the last plan
@@ -121,8 +122,11 @@ func (b *Board[T]) Lane(id queue.Lane) *Lane[T] {
 	lane := b.Lanes[id]
 	if lane == nil {
 		lane = &Lane[T]{Lane: id, UsedAt: time.Now(), tenant: join(b.tenants, id.Tenant), commandType: join(b.types, id.Type)}
-		if t := lane.commandType; t.window == nil && b.cfg.Places > 0 && b.cfg.CallsOut(id.Type) {
-			t.window = &headroom.Window{Workers: b.cfg.Workers, Max: b.cfg.Places}
+		if b.cfg.CallsOut != nil && b.cfg.CallsOut(id.Type) {
+			lane.ceiling = new(ceiling)
+			if t := lane.commandType; t.window == nil && b.cfg.Places > 0 {
+				t.window = &headroom.Window{Workers: b.cfg.Workers, Max: b.cfg.Places}
+			}
 		}
 		for kind := range lane.Lines {
 			lane.Lines[kind] = Line[T]{Lane: lane, Kind: queue.Line(kind), turn: b.turn}
@@ -188,8 +192,8 @@ type Ticket[T comparable] struct {
 	Limited bool
 	// Placed is set if the command has a place instead of a worker.
 	Placed bool
-	// Answered is set by the holder if the handler has succeeded or refused.
-	Answered bool
+	// Answered is set by the holder if the handler has succeeded or refused, and Failed if an attempt has counted for a breaker.
+	Answered, Failed bool
 	// StartedAt is a time of Config.Now.
 	StartedAt time.Time
 	// Receiver is nil if the command has none.
@@ -245,6 +249,9 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 	if receiver != nil {
 		b.startReceiver(first.Lane, receiver, now)
 	}
+	if c, _ := ticket.ceiling(); c != nil {
+		c.startedAt = ticket.began
+	}
 	return item, ticket, 0
 }
 
@@ -297,6 +304,7 @@ func (b *Board[T]) Finish(t Ticket[T]) {
 	if t.Receiver != nil {
 		b.finishReceiver(t)
 	}
+	t.adjustCeiling()
 	if lane := t.Line.Lane; t.Answered {
 		lane.stems.answer(t.key, lane.Open())
 	}

@@ -15,8 +15,11 @@ func (b *Board[T]) hasPlace(l *Line[T]) bool {
 	return t.window != nil && l.Kind != queue.Check && !b.WorkersOnly && t.placed < min(t.window.Places(), 3*(b.cfg.Places-b.placed))
 }
 
-// hasRoom reports whether a line can get a place or a worker. If not, the window of its type learns of that.
+// hasRoom reports whether a line can get a place or a worker below its ceiling. If none is free, the window of its type learns of that.
 func (b *Board[T]) hasRoom(l *Line[T], crowded bool) bool {
+	if lane := l.Lane; lane.ceiling != nil && l.Kind != queue.Check && !lane.ceiling.admits(lane.running) {
+		return false
+	}
 	if !crowded && b.hasPlace(l) || b.hasWorker(l, crowded) {
 		return true
 	}
