@@ -27,7 +27,9 @@ func ordersView(storeSchema, schema string) projection.View[string, orderRow] {
 		Name: "sales_orders", Version: 1, Events: events, StoreSchema: storeSchema, Schema: schema,
 		Folds: []projection.Fold[string, orderRow]{
 			projection.Of(func(o orderRow, e OrderPlaced) orderRow {
-				o.Price, o.Items, o.PlacedAt = e.Price, len(e.Items), e.At
+				o.Price = e.Price
+				o.Items = len(e.Items)
+				o.PlacedAt = e.At
 				return o
 			}),
 			projection.Of(func(o orderRow, e OrderPaid) orderRow {

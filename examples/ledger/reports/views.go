@@ -71,7 +71,10 @@ type Summary struct {
 }
 
 func (s Summary) recorded(e entry.Recorded) Summary {
-	s.Date, s.Description, s.Postings, s.Reverses = e.Date, e.Description, len(e.Postings), e.Reverses
+	s.Date = e.Date
+	s.Description = e.Description
+	s.Postings = len(e.Postings)
+	s.Reverses = e.Reverses
 	return s
 }
 
