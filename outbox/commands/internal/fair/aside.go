@@ -27,7 +27,7 @@ func (b *Board[T]) mustStandAside(l *Line[T], r *Receiver, now time.Time) bool {
 		return r.failing && len(l.items) > 1
 	case r.breaker.Open() && (r.running > 0 || r.breaker.ProbeAt.After(now)):
 		return true
-	case l.Kind == queue.Retry && r.breaker.RetriesAt.After(now), !r.ceiling.admits(r.running):
+	case l.Kind == queue.Retry && r.breaker.RetriesAt.After(now), !r.ceilings.admits(l.Kind, r.running):
 		return true
 	case b.busy >= b.cfg.Workers && r.silent() && (r.running > 0 || lane.stalled() > b.cfg.Workers/2):
 		return true // spare workers are for receivers that answer

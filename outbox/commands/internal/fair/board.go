@@ -83,7 +83,7 @@ type Lane[T comparable] struct {
 
 	laneReceivers
 	stems               stems
-	ceiling             *ceiling // for the calls without a receiver; nil unless its type calls out
+	ceilings            *ceilings // for the calls without a receiver; nil unless its type calls out
 	tenant, commandType *share
 	running             int
 	quick               int // commands that have finished quickly since the last plan
@@ -123,7 +123,7 @@ func (b *Board[T]) Lane(id queue.Lane) *Lane[T] {
 	if lane == nil {
 		lane = &Lane[T]{Lane: id, UsedAt: time.Now(), tenant: join(b.tenants, id.Tenant), commandType: join(b.types, id.Type)}
 		if b.cfg.CallsOut != nil && b.cfg.CallsOut(id.Type) {
-			lane.ceiling = new(ceiling)
+			lane.ceilings = new(ceilings)
 			if t := lane.commandType; t.window == nil && b.cfg.Places > 0 {
 				t.window = &headroom.Window{Workers: b.cfg.Workers, Max: b.cfg.Places}
 			}
@@ -249,9 +249,6 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 	if receiver != nil {
 		b.startReceiver(first.Lane, receiver, now)
 	}
-	if c, _ := ticket.ceiling(); c != nil {
-		c.startedAt = ticket.began
-	}
 	return item, ticket, 0
 }
 
@@ -304,7 +301,7 @@ func (b *Board[T]) Finish(t Ticket[T]) {
 	if t.Receiver != nil {
 		b.finishReceiver(t)
 	}
-	t.adjustCeiling()
+	t.adjustCeilings()
 	if lane := t.Line.Lane; t.Answered {
 		lane.stems.answer(t.key, lane.Open())
 	}

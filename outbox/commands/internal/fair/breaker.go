@@ -20,6 +20,9 @@ const (
 	maxDoublings = 6
 	forgetAlarms = time.Minute
 
+	// An answered retry earns as much budget as answeredRetry first attempts, which is one failed retry.
+	answeredRetry = 5
+
 	// After an outage, attempts start at intervals of rampFirst, which halve every rampStep until rampSteps have passed.
 	rampFirst = 250 * time.Millisecond
 	rampStep  = 500 * time.Millisecond
@@ -70,6 +73,8 @@ func (k *Breaker) Succeed(first bool, started, now time.Time) {
 	k.failed = nil
 	if first && k.budget != nil {
 		k.budget.RecordFirstAttempts(now, 1)
+	} else if k.budget != nil {
+		k.budget.RecordFirstAttempts(now, answeredRetry)
 	}
 	switch {
 	case !k.Open():

@@ -77,15 +77,15 @@ func TestBudgetDelaysOnlyRetriesAndOnlyAfterFailedOnes(t *testing.T) {
 	var k Breaker
 	now := time.Now()
 	k.Fail("a", true, now)
-	for range 1000 {
+	for range 300 { // each earns a failed one
 		k.Succeed(false, now, now)
 	}
 	failed := 0
 	for ; k.AdmitsRetry(now); failed++ {
 		k.Fail("a", false, now)
 	}
-	if failed != 101 || k.delay(queue.Retry, now) <= 0 || k.delay(queue.Normal, now) != 0 {
-		t.Errorf("after %d failed retries, retries wait %v and first attempts %v; want 101, some time and none",
+	if failed != 301 || k.delay(queue.Retry, now) <= 0 || k.delay(queue.Normal, now) != 0 {
+		t.Errorf("after %d failed retries, retries wait %v and first attempts %v; want 301, some time and none",
 			failed, k.delay(queue.Retry, now), k.delay(queue.Normal, now))
 	}
 }

@@ -7,106 +7,107 @@ import (
 )
 
 const (
-	// A failure counts as failureWeight answers, and a ceiling is set once the failures are ahead by maxDebt.
-	failureWeight, maxDebt = 4, 32
+	// A storm is a lead of stormLead failures over the answers, of which each cancels answerWeight. The failures of a wave
+	// come before its answers, so the answers of one wave stay in credit, up to maxCredit.
+	stormLead, answerWeight, maxCredit = 12, 2, 96
 	// The nth answer in a row raises a ceiling by n / riseScale, and at most by maxRise. Answer liftAfter removes it.
 	riseScale, maxRise = 128, 0.25
 	liftAfter          = 512
-	// A ceiling that has not helped is tried again after a pause, which doubles each time.
-	minCeilingPause, maxCeilingPause = time.Second, time.Minute
 )
 
 // ceiling limits the calls to a provider that refuses those beyond a quota. The free workers would otherwise spend the
 // attempts of the whole backlog, and then its retry budget. The zero value admits every call.
 //
-// While many calls fail, a failed one is not replaced. The calls thus fall to the number that the provider accepts. If they
-// fall below half of what it has accepted, or the remaining ones hang, the failures have another cause, and the ceiling
-// is removed.
+// After a storm, a failed call is not replaced, so the calls fall to the number that the provider accepts. If they fall
+// below half of that, the failures have another cause, and do not count until the next storm.
 type ceiling struct {
-	calls       float64 // 0 if there is no ceiling
-	debt        int
-	inRow       int           // the answers since the last failure
-	proven      int           // the most calls in flight at an answer under the ceiling
-	latency     time.Duration // of the recent answers
-	startedAt   time.Time     // of the latest call
-	pause       time.Duration
-	pausedUntil time.Time
+	calls   float64 // 0 if there is no ceiling
+	lead    int
+	inRow   int           // the answers since the last failure that has counted
+	proven  int           // the most calls in flight at an answer since the last storm
+	lenient bool          // only a storm counts
+	latency time.Duration // of the recent answers
+	heardAt time.Time     // of the last answer, or of the storm that has set the ceiling
 }
 
-// admits reports whether a call may start beside the running ones.
-func (c *ceiling) admits(running int) bool {
-	if c.calls == 0 || running < int(c.calls) {
-		return true
+// stands reports whether there is a ceiling. It ends with the answers, because the breaker handles an outage.
+func (c *ceiling) stands() bool {
+	if c.calls > 0 && time.Since(c.heardAt) >= max(ProbeEvery, 4*c.latency) {
+		c.calls = 0
 	}
-	if time.Since(c.startedAt) < max(ProbeEvery, 4*c.latency) {
-		return false
-	}
-	c.giveUp()
-	return true
+	return c.calls > 0
 }
 
 // answer records an answered call, and fail a failed one. running does not include it.
 func (c *ceiling) answer(running int, took time.Duration) {
-	c.debt = max(c.debt-1, 0)
+	c.proven = max(c.proven, running+1)
+	c.lead = max(c.lead-answerWeight, -answerWeight*c.proven, -maxCredit)
 	c.latency = max(took, c.latency-c.latency/8)
 	if c.inRow++; c.inRow >= liftAfter {
-		c.calls, c.proven = 0, 0
+		c.calls = 0
 	}
-	if c.calls > 0 {
+	if c.stands() {
 		c.calls += min(float64(c.inRow)/riseScale, maxRise)
-		c.proven = max(c.proven, running+1)
+		c.heardAt = time.Now()
 	}
 }
 
 func (c *ceiling) fail(running int) {
-	c.inRow = 0
-	c.debt = min(c.debt+failureWeight, maxDebt)
-	if c.debt == maxDebt && time.Now().After(c.pausedUntil) {
-		c.calls = float64(running)
-	} else if c.calls > 0 {
-		c.calls = max(c.calls-1, 1)
-	}
-	if 2*int(c.calls) < c.proven {
-		c.giveUp()
+	c.lead++
+	switch stands := c.stands(); {
+	case c.lead >= stormLead && stands:
+		*c = ceiling{calls: float64(max(running, 1)), latency: c.latency, heardAt: c.heardAt}
+	case c.lead >= stormLead:
+		*c = ceiling{calls: float64(running), latency: c.latency, heardAt: time.Now()}
+	case !stands || c.lenient:
+	case int(c.calls)-1 < max(c.proven/2, 1):
+		c.lenient = true
+	default:
+		c.calls--
+		c.inRow = 0
 	}
 }
 
-// giveUp removes the ceiling. It pauses only if calls were answered, so that a provider can get one as soon as it recovers.
-func (c *ceiling) giveUp() {
-	if c.proven > 0 {
-		if time.Since(c.pausedUntil) > maxCeilingPause {
-			c.pause = 0
-		}
-		c.pause = min(max(2*c.pause, minCeilingPause), maxCeilingPause)
-		c.pausedUntil = time.Now().Add(c.pause)
+// ceilings are those of a lane or a receiver. Retries have their own, so that poison commands slow no first attempt.
+type ceilings struct{ first, retry ceiling }
+
+// admits reports whether a call may start from a line, beside the running ones.
+func (cs *ceilings) admits(kind queue.Line, running int) bool {
+	c := &cs.first
+	if kind == queue.Retry {
+		c = &cs.retry
 	}
-	c.calls, c.proven = 0, 0
+	return kind == queue.Check || running < int(c.calls) || !c.stands()
 }
 
-// ceiling returns the ceiling that a ticket counts for, or nil, and the calls that run under it.
-func (t *Ticket[T]) ceiling() (c *ceiling, running int) {
+// ceilings returns the ceilings that a ticket counts for, or nil, and the calls that run under them.
+func (t *Ticket[T]) ceilings() (cs *ceilings, running int) {
 	switch {
 	case t.Line.Kind == queue.Check:
 		return nil, 0
 	case t.Receiver != nil:
-		return &t.Receiver.ceiling, t.Receiver.running
+		return &t.Receiver.ceilings, t.Receiver.running
 	}
-	return t.Line.Lane.ceiling, t.Line.Lane.running
+	return t.Line.Lane.ceilings, t.Line.Lane.running
 }
 
-// adjustCeiling records the outcome of a ticket that no longer counts as running.
-func (t *Ticket[T]) adjustCeiling() {
-	switch c, running := t.ceiling(); {
-	case c == nil:
+// adjustCeilings records the outcome of a ticket that no longer counts as running.
+func (t *Ticket[T]) adjustCeilings() {
+	switch cs, running := t.ceilings(); {
+	case cs == nil:
 	case t.Answered:
-		c.answer(running, time.Since(t.began))
+		cs.first.answer(running, time.Since(t.began))
+		cs.retry.answer(running, time.Since(t.began))
 	case t.Failed:
-		c.fail(running)
+		cs.retry.fail(running)
+		if t.Line.Kind != queue.Retry {
+			cs.first.fail(running)
+		}
 	}
 }
 
 // HasCeiling reports whether the provider of a ticket seems to be full, so that an attempt at once would fail too.
 func (t *Ticket[T]) HasCeiling() bool {
-	c, _ := t.ceiling()
-	return c != nil && c.calls > 0
+	cs, _ := t.ceilings()
+	return cs != nil && cs.retry.stands()
 }

@@ -71,7 +71,7 @@ func (p *provider) serve(seconds int) (answers, failures int) {
 func TestCallsFollowTheQuotaOfAProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProvider(nil)
-		for _, quota := range []int{20, 50, 2, 0, 10, 64} {
+		for _, quota := range []int{20, 50, 2, 0, 10, 1, 64} {
 			p.accepts = func(inFlight int) bool { return inFlight < quota }
 			p.serve(10)
 			if answers, failures := p.serve(30); quota > 0 && (answers < fullRate*quota/64*9/10 || failures > answers/5) {
@@ -108,6 +108,22 @@ func TestCeilingHoldsNoOtherTenantAndYieldsToCallsThatHang(t *testing.T) {
 		time.Sleep(ProbeEvery)
 		if got := w.send(line, 0); got != 10 {
 			t.Errorf("%d calls started beside three that hang, want 10", got)
+		}
+	})
+}
+
+func TestFailedRetriesHoldNoFirstAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newProvider(nil).world
+		fresh, retries := w.line("charge", "", queue.Normal), w.line("charge", "", queue.Retry)
+		w.send(fresh, 2)
+		w.send(retries, 30)
+		for _, ticket := range w.running[2:] {
+			ticket.Failed = true
+			w.Finish(ticket)
+		}
+		if again, first := w.send(retries, 10), w.send(fresh, 10); again != 0 || first != 10 {
+			t.Errorf("%d retries and %d first attempts started, want 0 and 10", again, first)
 		}
 	})
 }

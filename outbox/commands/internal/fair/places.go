@@ -17,7 +17,7 @@ func (b *Board[T]) hasPlace(l *Line[T]) bool {
 
 // hasRoom reports whether a line can get a place or a worker below its ceiling. If none is free, the window of its type learns of that.
 func (b *Board[T]) hasRoom(l *Line[T], crowded bool) bool {
-	if lane := l.Lane; lane.ceiling != nil && l.Kind != queue.Check && !lane.ceiling.admits(lane.running) {
+	if lane := l.Lane; lane.ceilings != nil && !lane.ceilings.admits(l.Kind, lane.running) {
 		return false
 	}
 	if !crowded && b.hasPlace(l) || b.hasWorker(l, crowded) {

@@ -30,7 +30,7 @@ type Receiver struct {
 	ID queue.Receiver
 
 	breaker    Breaker
-	ceiling    ceiling
+	ceilings   ceilings
 	running    int
 	answered   bool      // the latest attempt has ended with a success or a refusal
 	failing    bool      // an attempt has failed since the last answer
