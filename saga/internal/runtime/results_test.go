@@ -20,6 +20,7 @@ func TestResultWaitsOnlyWhileItsSagaKeepsCommitting(t *testing.T) {
 				r.began.Store(new(time.Now()))
 				time.Sleep(transaction)
 			}
+			synctest.Wait()
 			select {
 			case o := <-r.offers:
 				o.committed <- true
