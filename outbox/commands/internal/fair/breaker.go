@@ -20,8 +20,8 @@ const (
 	maxDoublings = 6
 	forgetAlarms = time.Minute
 
-	// An answered retry earns as much budget as answeredRetry first attempts, which is one failed retry.
-	answeredRetry = 5
+	// An answered retry earns as much budget as answeredRetry first attempts, which is two failed retries.
+	answeredRetry = 10
 
 	// After an outage, attempts start at intervals of rampFirst, which halve every rampStep until rampSteps have passed.
 	rampFirst = 250 * time.Millisecond

@@ -77,7 +77,7 @@ func TestBudgetDelaysOnlyRetriesAndOnlyAfterFailedOnes(t *testing.T) {
 	var k Breaker
 	now := time.Now()
 	k.Fail("a", true, now)
-	for range 300 { // each earns a failed one
+	for range 150 { // each earns two failed ones
 		k.Succeed(false, now, now)
 	}
 	failed := 0

@@ -13,13 +13,15 @@ const (
 	// The nth answer in a row raises a ceiling by n / riseScale, and at most by maxRise. Answer liftAfter removes it.
 	riseScale, maxRise = 128, 0.25
 	liftAfter          = 512
+	// A storm shows that leniency was wrong, so every failure then counts for strictFor.
+	strictFor = 10 * time.Second
 )
 
 // ceiling limits the calls to a provider that refuses those beyond a quota. The free workers would otherwise spend the
 // attempts of the whole backlog, and then its retry budget. The zero value admits every call.
 //
 // After a storm, a failed call is not replaced, so the calls fall to the number that the provider accepts. If they fall
-// below half of that, the failures have another cause, and do not count until the next storm.
+// below a quarter of that, the failures have another cause, and do not count until the next storm.
 type ceiling struct {
 	calls   float64 // 0 if there is no ceiling
 	lead    int
@@ -28,6 +30,8 @@ type ceiling struct {
 	lenient bool          // only a storm counts
 	latency time.Duration // of the recent answers
 	heardAt time.Time     // of the last answer, or of the storm that has set the ceiling
+
+	strictUntil time.Time
 }
 
 // stands reports whether there is a ceiling. It ends with the answers, because the breaker handles an outage.
@@ -53,19 +57,28 @@ func (c *ceiling) answer(running int, took time.Duration) {
 }
 
 func (c *ceiling) fail(running int) {
-	c.lead++
-	switch stands := c.stands(); {
-	case c.lead >= stormLead && stands:
-		*c = ceiling{calls: float64(max(running, 1)), latency: c.latency, heardAt: c.heardAt}
+	switch c.lead++; {
 	case c.lead >= stormLead:
-		*c = ceiling{calls: float64(running), latency: c.latency, heardAt: time.Now()}
-	case !stands || c.lenient:
-	case int(c.calls)-1 < max(c.proven/2, 1):
+		c.storm(running)
+	case !c.stands() || c.lenient:
+	case int(c.calls)-1 < max(c.proven/4, 1) && time.Now().After(c.strictUntil):
 		c.lenient = true
 	default:
-		c.calls--
+		c.calls = max(c.calls-1, 1)
 		c.inRow = 0
 	}
+}
+
+func (c *ceiling) storm(running int) {
+	if c.stands() {
+		running = max(running, 1)
+	} else {
+		c.heardAt = time.Now()
+	}
+	if c.lenient {
+		c.strictUntil = time.Now().Add(strictFor)
+	}
+	*c = ceiling{calls: float64(running), latency: c.latency, heardAt: c.heardAt, strictUntil: c.strictUntil}
 }
 
 // ceilings are those of a lane or a receiver. Retries have their own, so that poison commands slow no first attempt.
