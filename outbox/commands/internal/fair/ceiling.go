@@ -20,13 +20,13 @@ const (
 // ceiling limits the calls to a provider that refuses those beyond a quota. The free workers would otherwise spend the
 // attempts of the whole backlog, and then its retry budget. The zero value admits every call.
 //
-// After a storm, a failed call is not replaced, so the calls fall to the number that the provider accepts. If they fall
-// below a quarter of that, the failures have another cause, and do not count until the next storm.
+// After a storm, a failed call is not replaced, so the calls fall to the number that the provider accepts. If even a
+// lone call fails, the failures have another cause, and do not count until the next storm.
 type ceiling struct {
 	calls   float64 // 0 if there is no ceiling
 	lead    int
 	inRow   int           // the answers since the last failure that has counted
-	proven  int           // the most calls in flight at an answer since the last storm
+	wave    int           // the most calls in flight at an answer since the last storm
 	lenient bool          // only a storm counts
 	latency time.Duration // of the recent answers
 	heardAt time.Time     // of the last answer, or of the storm that has set the ceiling
@@ -44,8 +44,8 @@ func (c *ceiling) stands() bool {
 
 // answer records an answered call, and fail a failed one. running does not include it.
 func (c *ceiling) answer(running int, took time.Duration) {
-	c.proven = max(c.proven, running+1)
-	c.lead = max(c.lead-answerWeight, -answerWeight*c.proven, -maxCredit)
+	c.wave = max(c.wave, running+1)
+	c.lead = max(c.lead-answerWeight, -answerWeight*c.wave, -maxCredit)
 	c.latency = max(took, c.latency-c.latency/8)
 	if c.inRow++; c.inRow >= liftAfter {
 		c.calls = 0
@@ -61,7 +61,7 @@ func (c *ceiling) fail(running int) {
 	case c.lead >= stormLead:
 		c.storm(running)
 	case !c.stands() || c.lenient:
-	case int(c.calls)-1 < max(c.proven/4, 1) && time.Now().After(c.strictUntil):
+	case c.calls < 2 && time.Now().After(c.strictUntil):
 		c.lenient = true
 	default:
 		c.calls = max(c.calls-1, 1)
