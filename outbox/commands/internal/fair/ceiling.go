@@ -9,10 +9,13 @@ import (
 const (
 	// A storm is a lead of stormLead failures over the answers, of which each cancels answerWeight. The failures of a wave
 	// come before its answers, so the answers of one wave stay in credit, up to maxCredit.
-	stormLead, answerWeight, maxCredit = 12, 2, 96
+	stormLead    = 12
+	answerWeight = 2
+	maxCredit    = 96
 	// The nth answer in a row raises a ceiling by n / riseScale, and at most by maxRise. Answer liftAfter removes it.
-	riseScale, maxRise = 128, 0.25
-	liftAfter          = 512
+	riseScale = 128
+	maxRise   = 0.25
+	liftAfter = 512
 	// A storm shows that leniency was wrong, so every failure then counts for strictFor.
 	strictFor = 10 * time.Second
 )
