@@ -52,8 +52,9 @@ type Config struct {
 	// day, and so does RetryFor. If Attempts is set, every call and every pause counts.
 	Attempts int
 	// RetryFor is how long a failing command is retried, counted from its first failure. The dispatcher gives up when
-	// both RetryFor and Attempts are used up. The second attempt follows at once, unless it is a saga's call, and the
-	// delay then doubles from about 250 ms to 30 s. A waiting command occupies no worker, but later commands of its target wait with it.
+	// both RetryFor and Attempts are used up. The second attempt follows at once, unless it is a saga's call or many
+	// commands of its type are failing. The delay then doubles from about 250 ms to 30 s. A waiting command occupies no
+	// worker, but later commands of its target wait with it.
 	//
 	// Default 0, which allows only Attempts in quick succession; 15 minutes in a daybook.App that sets neither Attempts
 	// nor Timeout. The Retry of a saga's step replaces both RetryFor and Attempts.

@@ -7,11 +7,16 @@ import (
 )
 
 const (
-	// A storm is a lead of stormLead failures over the answers, of which each cancels answerWeight. The failures of a wave
-	// come before its answers, so the answers of one wave stay in credit, up to maxCredit.
-	stormLead    = 12
-	answerWeight = 2
-	maxCredit    = 96
+	// A storm is a lead of stormLead failures over those that the answers excuse. The failures of a wave come before its
+	// answers, so the answers of one wave, which counts as at least minWave calls, stay in credit, up to maxCredit.
+	stormLead = 12
+	minWave   = 10
+	maxCredit = 96
+	// An answer excuses minExcuse failures, and twice the odds of a failure among few calls, but at most maxExcuse.
+	minExcuse = 1.0 / 3
+	maxExcuse = 2
+	// Those odds are measured over the first sampleSize answers of a lenient ceiling.
+	sampleSize = 32
 	// The nth answer in a row raises a ceiling by n / riseScale, and at most by maxRise. Answer liftAfter removes it.
 	riseScale = 128
 	maxRise   = 0.25
@@ -24,11 +29,13 @@ const (
 // attempts of the whole backlog, and then its retry budget. The zero value admits every call.
 //
 // After a storm, a failed call is not replaced, so the calls fall to the number that the provider accepts. If even a
-// lone call fails, the failures have another cause, and do not count until the next storm.
+// lone call fails, the failures may have another cause. They then do not count unless their share grows with the calls.
 type ceiling struct {
 	calls   float64 // 0 if there is no ceiling
-	lead    int
-	inRow   int           // the answers since the last failure that has counted
+	lead    float64
+	odds    float64       // the failures for each answer that are not due to the number of calls
+	inRow   int           // the answers since the last failure that has counted, or the last lift
+	excused int           // the failures among them
 	wave    int           // the most calls in flight at an answer since the last storm
 	lenient bool          // only a storm counts
 	latency time.Duration // of the recent answers
@@ -40,18 +47,23 @@ type ceiling struct {
 // stands reports whether there is a ceiling. It ends with the answers, because the breaker handles an outage.
 func (c *ceiling) stands() bool {
 	if c.calls > 0 && time.Since(c.heardAt) >= max(ProbeEvery, 4*c.latency) {
-		c.calls = 0
+		c.calls, c.lenient = 0, false
 	}
 	return c.calls > 0
 }
 
 // answer records an answered call, and fail a failed one. running does not include it.
 func (c *ceiling) answer(running int, took time.Duration) {
-	c.wave = max(c.wave, running+1)
-	c.lead = max(c.lead-answerWeight, -answerWeight*c.wave, -maxCredit)
+	c.wave = max(c.wave, running+1, minWave)
+	excuse := min(minExcuse+2*c.odds, maxExcuse)
+	c.lead = max(c.lead-excuse, -excuse*float64(c.wave), -maxCredit)
 	c.latency = max(took, c.latency-c.latency/8)
-	if c.inRow++; c.inRow >= liftAfter {
-		c.calls = 0
+	switch c.inRow++; {
+	case c.lenient && c.inRow == sampleSize:
+		c.odds = float64(c.excused) / sampleSize
+	case c.inRow == liftAfter:
+		c.odds = min(c.odds, float64(c.excused)/liftAfter) // poison that is gone excuses nothing
+		c.calls, c.lenient, c.inRow, c.excused = 0, false, 0, 0
 	}
 	if c.stands() {
 		c.calls += min(float64(c.inRow)/riseScale, maxRise)
@@ -60,15 +72,17 @@ func (c *ceiling) answer(running int, took time.Duration) {
 }
 
 func (c *ceiling) fail(running int) {
+	c.excused++
 	switch c.lead++; {
 	case c.lead >= stormLead:
 		c.storm(running)
 	case !c.stands() || c.lenient:
 	case c.calls < 2 && time.Now().After(c.strictUntil):
-		c.lenient = true
+		c.lenient, c.lead = true, min(c.lead, 0)
+		c.odds = maxExcuse // until they are measured
 	default:
 		c.calls = max(c.calls-1, 1)
-		c.inRow = 0
+		c.inRow, c.excused = 0, 0
 	}
 }
 

@@ -127,3 +127,31 @@ func TestFailedRetriesHoldNoFirstAttempt(t *testing.T) {
 		}
 	})
 }
+
+func TestLeniencyEndsWithItsCause(t *testing.T) {
+	for name, end := range map[string]func(*provider){
+		"the poison is gone": func(p *provider) {
+			p.accepts = func(int) bool { return true }
+			p.serve(20)
+		},
+		"the commands have paused": func(*provider) { time.Sleep(2 * ProbeEvery) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			random := rand.New(rand.NewPCG(1, 2))
+			p := newProvider(func(int) bool { return random.IntN(2) == 0 })
+			c := &p.line("charge", "", queue.Normal).Lane.ceilings.first
+			for range 20 {
+				if p.serve(1); c.lenient {
+					break
+				}
+			}
+			if !c.lenient {
+				t.Fatal("poison commands have not made the ceiling lenient")
+			}
+			end(p)
+			if c.storm(5); c.strictUntil.After(time.Now()) {
+				t.Errorf("%s, but the next storm has blamed the leniency", name)
+			}
+		})
+	}
+}
