@@ -86,8 +86,10 @@ func TestProviderWithAnUndeclaredQuotaServesItsBacklog(t *testing.T) {
 			livetest.Eventually(t, "the party has answered every call, or has refused as many", func() bool {
 				return party.answered.Load() >= backlog || party.refused.Load() >= backlog
 			})
-			if answered, refused := party.answered.Load(), party.refused.Load(); refused >= backlog {
-				t.Errorf("the party has refused %d calls, and answered %d of %d", refused, answered, backlog)
+			answered, refused := party.answered.Load(), party.refused.Load()
+			t.Logf("the party has refused %d calls, and answered %d of %d", refused, answered, backlog)
+			if refused >= backlog {
+				t.Error("it has refused as many calls as there are in the backlog")
 			}
 		})
 	}
