@@ -13,7 +13,7 @@ const (
 	minWave   = 10
 	maxCredit = 96
 	// An answer excuses minExcuse failures, and twice the odds of a failure among few calls, but at most maxExcuse.
-	minExcuse = 1.0 / 3
+	minExcuse = 2.0 / 3
 	maxExcuse = 2
 	// Those odds are measured over the first sampleSize answers of a lenient ceiling.
 	sampleSize = 32

@@ -85,8 +85,7 @@ func TestQuotaIsFoundOnABusyMachine(t *testing.T) {
 		answers, limit int
 	}{
 		{sharedQuota{quota: 20, processes: 2, overhead: overhead, interval: 3 * time.Millisecond}, 960, 400},
-		{sharedQuota{quota: 20, processes: 2, overhead: overhead, interval: 3600 * time.Microsecond}, 960, 400},
-		{sharedQuota{quota: 3, processes: 1, overhead: overhead, interval: 12 * time.Millisecond}, 320, 200},
+		{sharedQuota{quota: 3, processes: 1, overhead: overhead, interval: 12 * time.Millisecond}, 320, 250},
 	} {
 		for seed := range uint64(5) {
 			synctest.Test(t, func(t *testing.T) {

@@ -93,6 +93,18 @@ func TestPoisonCommandsCostTheOthersLittle(t *testing.T) {
 	}
 }
 
+func TestPoisonBelowAThirdSetsNoCeiling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		random := rand.New(rand.NewPCG(1, 2))
+		p := newProvider(func(int) bool { return true })
+		p.serve(2)
+		p.accepts = func(int) bool { return random.IntN(100) >= 30 }
+		if answers, _ := p.serve(40); answers < fullRate*95/100 {
+			t.Errorf("%d calls a second were answered, of at most %d", answers, fullRate)
+		}
+	})
+}
+
 func TestCeilingHoldsNoOtherTenantAndYieldsToCallsThatHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newProvider(nil).world
