@@ -34,11 +34,19 @@ func (d *Dispatcher) mayHaveKilled(e *entry, code userCode) bool {
 	if e == nil { // the call settles a command
 		return true
 	}
-	if !e.turn.claimed && d.scheduler.Load().sentSinceTakeover(e) {
+	s := d.scheduler.Load()
+	if !e.turn.claimed && s.sentSinceTakeover(e) {
 		return false
 	}
-	uncommitted := 2*d.cfg.BatchSize + 2*d.cfg.Workers + 3*d.cfg.places // see scheduler.schedule
-	return lease.Shared[crash.Allowance](d.conns, allowanceKey{d.schema, e.turn.claimed, code}).Take(d.conns, 1, uncommitted)
+	return lease.Shared[crash.Allowance](d.conns, allowanceKey{d.schema, e.turn.claimed, code}).Take(d.conns, 1, s.mostUncommitted())
+}
+
+// mostUncommitted returns how many commands can start without a commit while they take no places; see
+// [scheduler.schedule]. The dead process may have started more, and the deadly one is then closer after the next death.
+func (s *scheduler) mostUncommitted() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return 2*s.resultRoom() + 2*s.cfg.Workers
 }
 
 // sentSinceTakeover reports whether no earlier leader has seen e.
