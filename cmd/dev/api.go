@@ -248,8 +248,9 @@ var (
 		`internal/evolution/upcast\.(\(\*)?NewerVersionError|` +
 		`internal/(ops|base)/finding\.(\(\*)?Finding|` +
 		`internal/(ops|app)/rehearsal\.(\(\*)?(Report|Part)|` +
+		`internal/pg/pgsql\.(\(\*)?DB|` +
 		`internal/pg/tenantsql\.(\(\*)?(Row|Fence)|` +
 		`internal/(command/)?streamend\.(\(\*)?Event|` +
-		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction)|` +
+		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction|Condition)|` +
 		`saga/internal/store\.(\(\*)?Installed)\b`)
 )
