@@ -240,8 +240,9 @@ SELECT EXISTS (SELECT FROM public.copies WHERE cents = 11) AND NOT EXISTS (SELEC
 	if cut { // the migration would wait for the locks of this append
 		old.do("send ines", "holding totals/ines")
 	}
-	livetest.Until(s, s.pool, "the mirror and the timers are up to date", `
+	livetest.Until(s, s.pool, "the mirror, the timers and the operations are up to date", `
 SELECT (SELECT count(*) FROM daybook.timers WHERE queue = 'saga:interest') = 2
+   AND NOT EXISTS (SELECT FROM daybook.operations WHERE state = 'accepted')
    AND NOT EXISTS (SELECT FROM daybook.mirror_marks WHERE changed_at IS NOT NULL OR leased_until > now())`)
 
 	livetest.Check(s, old.Process.Signal(syscall.SIGSTOP))
