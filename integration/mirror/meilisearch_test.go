@@ -183,9 +183,14 @@ func TestIndexOfTheOrdersEqualsTheirView(t *testing.T) {
 	s.run("orders", "import", log)
 	address := "--meilisearch=" + s.search.Address()
 
-	// A replay would undo this.
-	livetest.Exec(t, s.pool, "UPDATE readmodels.sales_orders_v1 SET items = -1")
+	// A replay would undo the damage. The workers of an executable correct a view only once, so it is done twice.
+	const damage = "UPDATE readmodels.sales_orders_v1 SET items = -1"
 	const damaged = "SELECT count(*) FROM readmodels.sales_orders WHERE items = -1"
+	livetest.Exec(t, s.pool, damage)
+	kill := s.work("")
+	livetest.Until(t, s.pool, "the workers have corrected the view", "SELECT ("+damaged+") = 0")
+	kill()
+	livetest.Exec(t, s.pool, damage)
 	s.killDuringATask()
 	s.run("orders", "index", address)
 	orders := s.wantEqual()
@@ -210,7 +215,7 @@ func TestIndexOfTheOrdersEqualsTheirView(t *testing.T) {
 		t.Errorf("after another import, the index has %d orders, want %d", n, orders+1)
 	}
 	s.search.(brokertest.Killer).Kill()
-	kill := s.work(s.search.Address())
+	kill = s.work(s.search.Address())
 	deletion := s.command("daybook", "stream", "delete", "sales_order-extra", "--reason", "test", "--actor", "test", "--yes")
 	livetest.Check(t, deletion.Start())
 	var status []byte
