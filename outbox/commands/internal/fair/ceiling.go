@@ -47,9 +47,15 @@ type ceiling struct {
 // stands reports whether there is a ceiling. It ends with the answers, because the breaker handles an outage.
 func (c *ceiling) stands() bool {
 	if c.calls > 0 && time.Since(c.heardAt) >= max(ProbeEvery, 4*c.latency) {
-		c.calls, c.lenient = 0, false
+		c.lift()
 	}
 	return c.calls > 0
+}
+
+// lift removes the ceiling. The odds stay, so that the same poison commands cause no second storm.
+func (c *ceiling) lift() {
+	c.calls = 0
+	c.lenient = false
 }
 
 // answer records an answered call, and fail a failed one. running does not include it.
@@ -63,7 +69,8 @@ func (c *ceiling) answer(running int, took time.Duration) {
 		c.odds = float64(c.excused) / sampleSize
 	case c.inRow == liftAfter:
 		c.odds = min(c.odds, float64(c.excused)/liftAfter) // poison that is gone excuses nothing
-		c.calls, c.lenient, c.inRow, c.excused = 0, false, 0, 0
+		c.lift()
+		c.inRow, c.excused = 0, 0
 	}
 	if c.stands() {
 		c.calls += min(float64(c.inRow)/riseScale, maxRise)
@@ -78,7 +85,8 @@ func (c *ceiling) fail(running int) {
 		c.storm(running)
 	case !c.stands() || c.lenient:
 	case c.calls < 2 && time.Now().After(c.strictUntil):
-		c.lenient, c.lead = true, min(c.lead, 0)
+		c.lenient = true
+		c.lead = min(c.lead, 0)
 		c.odds = maxExcuse // until they are measured
 	default:
 		c.calls = max(c.calls-1, 1)

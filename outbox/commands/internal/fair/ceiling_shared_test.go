@@ -10,7 +10,8 @@ import (
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 )
 
-// sharedQuota is a provider that several processes call. It refuses the calls beyond its quota.
+// sharedQuota is a provider that several processes call. It refuses the calls beyond its quota. Use it in a
+// bubble of package synctest.
 type sharedQuota struct {
 	quota, processes int
 	// A process needs up to overhead to start a call, and again to finish it.

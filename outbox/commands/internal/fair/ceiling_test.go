@@ -167,3 +167,18 @@ func TestLeniencyEndsWithItsCause(t *testing.T) {
 		})
 	}
 }
+
+func TestPoisonThatIsGoneExcusesNoFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		random := rand.New(rand.NewPCG(1, 2))
+		p := newProvider(func(int) bool { return random.IntN(2) == 0 })
+		c := &p.line("charge", "", queue.Normal).Lane.ceilings.first
+		if p.serve(30); c.odds < 0.5 {
+			t.Fatalf("with half of the commands failing, the odds are %v", c.odds)
+		}
+		p.accepts = func(int) bool { return true }
+		if p.serve(10); c.odds != 0 {
+			t.Errorf("without failures, the odds are still %v", c.odds)
+		}
+	})
+}
