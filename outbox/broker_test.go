@@ -11,10 +11,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/subscribe"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/internal/worker/report"
-	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 // scriptedDriver gives each subscription one message of each of scriptedKinds, and then waits for a cut. It never

@@ -12,10 +12,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/messaging/messagesql"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/internal/messagesql"
 )
 
 // Message is a message for [Enqueue] that is not an event, such as a command or a notification. Topic, Key and Type are

@@ -10,8 +10,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/subscribe"
 	"github.com/daybook-go/daybook/internal/worker/demand"
-	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 const (

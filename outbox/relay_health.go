@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/subscribe"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/report"
-	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 // Health reports the state of the relay in this process, without accessing the database or the broker. The result is

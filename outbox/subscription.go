@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/messaging/subscribe"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/demand"
@@ -25,7 +26,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 const (

@@ -8,6 +8,7 @@
 //   - roundtrip: the JSON fields of a struct, walks over values, and checks that encoding loses nothing.
 //   - sentinel: errors that commandhttp matches without importing pgx.
 //   - outage: recognizing a database outage.
+//   - inner: the part of a public type that only Daybook's packages reach.
 //   - finding: the type of a finding.
 //   - control: the names of the events that Daybook itself appends.
 package base

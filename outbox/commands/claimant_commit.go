@@ -11,10 +11,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/fair"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 var errClaimLost = errors.New("commands: another process has taken over a claim")

@@ -14,10 +14,10 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // commitPlan holds the writes of one commit: results, their replies, and changes to the table of waiting commands. It
@@ -149,7 +149,7 @@ func finishArgs(finished []*entry) []any {
 	failures := make([]int32, n)
 	for i, e := range finished {
 		c, res := e.command, e.result
-		fraction, note := e.progress.last()
+		fraction, note := e.progress.Last()
 		if res.state == bus.OperationDone {
 			fraction = 1
 		}

@@ -9,13 +9,14 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/fair"
+	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // maxSagaRowAge is how long a saga's command may wait before its row is read again.
@@ -28,7 +29,7 @@ type entry struct {
 	tenant    string // empty in a store without tenants
 	resumed   bool   // the last attempt was refused for a tenant, and did not count
 	decodeErr error  // why the command cannot be decoded
-	progress  progress
+	progress  handling.Progress
 	policy    flow.Retry // of its saga step; Attempts is 0 if there is none
 	late      bool       // it is the copy that stores a [lateReturn]
 	timeline  int64      // of the server from which it was read; 0 if that is hidden

@@ -16,13 +16,14 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
+	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 const (
@@ -75,7 +76,7 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 	if e.fromSaga {
 		return d.runSagaCommand(ctx, e, e.budget)
 	}
-	return d.runAttempts(ctx, e, e.budget.timeout, undoStatus{})
+	return d.runAttempts(ctx, e, e.budget.timeout, handling.UndoStatus{})
 }
 
 // invalidResult returns the result of a command that cannot be decoded.
@@ -85,8 +86,8 @@ func invalidResult(e *entry) result {
 
 // runAttempts dispatches a command until it has a result, with the timeout limit. It returns an error if ctx ends, or if
 // the command must wait or be handed over to newer code.
-func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Duration, undone undoStatus) (result, error) {
-	ctx = context.WithValue(ctx, handlingKey{}, handling{&e.progress, undone})
+func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Duration, undone handling.UndoStatus) (result, error) {
+	ctx = handling.With(ctx, handling.Command{Progress: &e.progress, Undone: undone})
 	c := e.command
 	if limit <= 0 {
 		return d.finalize(ctx, c, result{

@@ -10,10 +10,10 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/worker/report"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // defaultWaitForReader replaces a zero Config.WaitForHandler for commands that only different code can read.

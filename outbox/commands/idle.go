@@ -7,11 +7,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // OnlyStepsWait reports whether there are unfinished commands, and each of them waits under its saga step's Retry and is

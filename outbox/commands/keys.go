@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // dispatchWithKey dispatches a command with its idempotency key in the context. The handler's events are therefore

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/flow"
@@ -19,7 +20,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // A handler can return after its command was given up, or was taken over by another process. Its external effects may

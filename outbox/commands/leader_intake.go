@@ -11,10 +11,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/lease"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // Beyond half of these limits, the commands that wait in memory go to the table. At the limits, reading pauses until

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -139,7 +140,7 @@ func TestUndoWaitsForItsRunningCommand(t *testing.T) {
 	f.awaitState(f.send(add{"later", 1}), bus.OperationDone)
 	close(g.open)
 	f.awaitReply(undo, flow.ReplyDone)
-	f.wantUndoStatus(do, 1, undoStatus{done: true, known: true})
+	f.wantUndoStatus(do, 1, handling.UndoStatus{Done: true, Known: true})
 }
 
 func TestFailedCommitCancelsNoHandler(t *testing.T) {

@@ -11,21 +11,21 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // Topic is the outbox topic that carries commands.
 const Topic = wire.Topic
 
 // ReplyType is the message type of a [Reply].
-const ReplyType = "daybook.command.reply"
+const ReplyType = wire.ReplyType
 
 // Reply is the result of a command, sent as a message to the topic in Command.ReplyTo. Read it with [DecodeReply].
 //
-// The message's ID is [ReplyID], its CausationID is the command's ID, and its key is the command's target. The outbox
+// The message's CausationID is the command's ID, and its key is the command's target. The outbox
 // stores one reply per command, but a broker may deliver it more than once. If an operator retries a failed command, a
 // further reply follows with a different ID. So it does if a handler succeeds after the dispatcher has abandoned it.
 type Reply struct {
@@ -48,24 +48,10 @@ func ReplyID(command uuid.UUID) uuid.UUID { return uuid.NewSHA1(command, []byte(
 
 // DecodeReply decodes a message from a reply topic. It returns the ID of the command and its reply.
 func DecodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
-	if command, r, err = decodeReply(e); err == nil {
+	if command, r, err = wire.DecodeReply[Reply](e); err == nil {
 		r.Result, err = wire.RevealResult(command, r.ContentType, r.Result)
 	}
 	return command, r, err
-}
-
-// decodeReply is DecodeReply without decrypting the result.
-func decodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
-	if e.Type != ReplyType {
-		return command, r, fmt.Errorf("commands: decode reply: type %q is not a reply: let only dispatchers publish on the topic", e.Type)
-	}
-	if command, err = uuid.Parse(e.Metadata.CausationID); err != nil {
-		return command, r, fmt.Errorf("commands: decode reply %s: the causation ID is not a command ID: %w", e.ID, err)
-	}
-	if err := eventstore.Msgpack.Unmarshal(e.Data, &r); err != nil {
-		return command, r, fmt.Errorf("commands: decode reply %s: %w", e.ID, err)
-	}
-	return command, r, nil
 }
 
 func encodeReply(e *entry) (outbox.Message, error) {

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
+	"github.com/daybook-go/daybook/internal/command/wire"
 )
 
 func TestCommandEncodingRoundTrips(t *testing.T) {

@@ -14,12 +14,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/watch"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/outbox/commands/internal/watch"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // Operation returns the current status of an operation. It returns a [*bus.NoOperationError] if the operation does not

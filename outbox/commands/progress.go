@@ -2,13 +2,11 @@ package commands
 
 import (
 	"context"
-	"math"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/command/handling"
 )
 
 // reportEvery is how often the progress of running commands is stored.
@@ -19,60 +17,9 @@ const reportEvery = 50 * time.Millisecond
 //
 // Progress only writes to memory, so it is cheap to call. It does nothing unless a [Dispatcher] is running the command.
 func Progress(ctx context.Context, fraction float64, note string) {
-	p := handlingOf(ctx).progress
-	if p == nil {
-		return
+	if p := handling.Of(ctx).Progress; p != nil {
+		p.Set(fraction, note)
 	}
-	if math.IsNaN(fraction) {
-		fraction = 0
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.fraction, p.note, p.changed = min(max(fraction, 0), 1), safetext.Truncate(note, maxNote), true
-}
-
-// handling is what a dispatcher shares with the handler of a command. It must travel in the context, because the bus and
-// its middleware lie between the dispatcher and the user's handler.
-type handling struct {
-	progress *progress
-	undone   undoStatus // zero unless the command is an undo
-}
-
-type handlingKey struct{}
-
-// handlingOf returns the zero value unless a dispatcher runs a command under ctx.
-func handlingOf(ctx context.Context) handling {
-	h, _ := ctx.Value(handlingKey{}).(handling)
-	return h
-}
-
-// progress holds the values of a handler's latest call of Progress.
-type progress struct {
-	mu       sync.Mutex
-	fraction float64
-	note     string
-	changed  bool
-}
-
-// take returns the latest values, and reports whether they have changed since the previous call.
-func (p *progress) take() (fraction float64, note string, changed bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	changed, p.changed = p.changed, false
-	return p.fraction, p.note, changed
-}
-
-// markChanged makes take report a change again, after its values could not be stored.
-func (p *progress) markChanged() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.changed = true
-}
-
-func (p *progress) last() (fraction float64, note string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.fraction, p.note
 }
 
 type progressReport struct {
@@ -97,7 +44,7 @@ func (s *scheduler) reportProgress(ctx context.Context, claimed bool, next *time
 			continue
 		}
 		r := progressReport{entry: e, age: time.Since(e.began)}
-		if r.fraction, r.note, r.changed = e.progress.take(); r.changed || !e.reportedRunning && r.age >= reportEvery {
+		if r.fraction, r.note, r.changed = e.progress.Take(); r.changed || !e.reportedRunning && r.age >= reportEvery {
 			running = append(running, r)
 		}
 	}
@@ -114,7 +61,7 @@ func (s *scheduler) reportProgress(ctx context.Context, claimed bool, next *time
 			r.reportedRunning = true
 			notifyWatchers(r.entry)
 		} else if r.changed {
-			r.progress.markChanged()
+			r.progress.MarkChanged()
 		}
 	}
 }

@@ -13,19 +13,19 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/keyed"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/messaging/messagesql"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands/internal/keyed"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
-	"github.com/daybook-go/daybook/outbox/internal/messagesql"
 )
 
 // QueueConfig configures a [Queue]. The zero value is ready to use.

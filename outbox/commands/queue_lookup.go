@@ -9,13 +9,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/keyed"
 	"github.com/daybook-go/daybook/internal/command/validation"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/outbox/commands/internal/keyed"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // firstOperation returns the operation of a command that has failed validation with invalid, if [Queue.Enqueue] has accepted

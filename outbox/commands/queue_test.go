@@ -13,9 +13,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/handling"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // A command that is enqueued twice, by ID or by key, is stored once. A different command with the same ID or key is
@@ -274,13 +275,13 @@ func TestSlowCommandDelaysNoOtherResult(t *testing.T) {
 // Progress does nothing without a dispatcher. It clamps the fraction and sanitizes the note.
 func TestProgressBounds(t *testing.T) {
 	Progress(t.Context(), 1, "no dispatcher")
-	var p progress
-	ctx := context.WithValue(t.Context(), handlingKey{}, handling{progress: &p})
+	var p handling.Progress
+	ctx := handling.With(t.Context(), handling.Command{Progress: &p})
 	Progress(ctx, 7, "a\x00b")
-	if f, note, changed := p.take(); f != 1 || note != "a\uFFFDb" || !changed {
+	if f, note, changed := p.Take(); f != 1 || note != "a\uFFFDb" || !changed {
 		t.Errorf("got %v, %q, %v; want 1, a sanitized note and true", f, note, changed)
 	}
-	if _, _, changed := p.take(); changed {
+	if _, _, changed := p.Take(); changed {
 		t.Error("take reported the same change twice")
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/command/fair"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/crash"
-	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 // keysPause is how long commands with personal data get no receiver after their keys were unavailable. Otherwise the

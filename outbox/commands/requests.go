@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // CodeCancelled means that an operator cancelled the command before it took effect. Its state is failed.

@@ -59,7 +59,6 @@ const (
 
 // Size limits of an operation's fields, in bytes.
 const (
-	maxNote   = 1000
 	maxCode   = 200
 	maxReason = 8 << 10
 )

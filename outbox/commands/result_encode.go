@@ -10,9 +10,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 func successResult(reply bus.Reply) result {

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // logRetriesEvery limits the warnings about retries to one per command type in this time.

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
@@ -23,7 +24,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // SagaSender sends the commands of sagas through the outbox and reads their replies from it. It implements saga.Sender,
@@ -205,7 +205,7 @@ func (s *SagaSender) Replies(saga string) (consumer.Source, func(eventstore.Reco
 }
 
 func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
-	id, r, err := decodeReply(e)
+	id, r, err := wire.DecodeReply[Reply](e)
 	if err != nil {
 		return flow.Reply{}, err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -32,11 +33,9 @@ const CodeSagaOver = "saga_over"
 // done covers only the store: the original handler may have had external effects although done is false. done is also
 // false if the command's idempotency key has expired and the saga never received its result.
 func WasCarriedOut(ctx context.Context) (done, known bool) {
-	status := handlingOf(ctx).undone
-	return status.done, status.known
+	status := handling.Of(ctx).Undone
+	return status.Done, status.Known
 }
-
-type undoStatus struct{ done, known bool }
 
 // sagaRow is a command's row in saga_commands.
 type sagaRow struct {
@@ -123,7 +122,7 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 	if e.copyResult != nil {
 		return *e.copyResult, nil
 	}
-	var undone undoStatus
+	var undone handling.UndoStatus
 	if e.command.Undoes != uuid.Nil && budget.timeout > 0 {
 		if err := d.awaitUndone(ctx, e); err != nil {
 			return result{}, err
@@ -208,12 +207,12 @@ func (d *Dispatcher) awaitUndone(ctx context.Context, e *entry) error {
 // settleUndone cancels the command that undo compensates, unless it has already taken effect. Afterwards neither a late
 // delivery nor a frozen process can commit it. success is the command's result, without its value if a dispatcher has
 // recorded it. settleErr is set if the cancellation failed, and err if ctx ended.
-func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo bus.Command) (status undoStatus, success result, settleErr, err error) {
+func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo bus.Command) (status handling.UndoStatus, success result, settleErr, err error) {
 	switch {
 	case original == nil: // it was never sent, or the saga was removed
-		return undoStatus{}, result{}, nil, nil
+		return handling.UndoStatus{}, result{}, nil, nil
 	case original.done || original.state == bus.OperationDone:
-		return undoStatus{done: true, known: true}, result{noEvents: original.code == flow.CodeNoEvents}, nil, nil
+		return handling.UndoStatus{Done: true, Known: true}, result{noEvents: original.code == flow.CodeNoEvents}, nil, nil
 	}
 	c := original.command
 	c.Metadata = undo.Metadata
@@ -228,18 +227,18 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 	}
 	switch res := s.result; {
 	case err != nil:
-		return undoStatus{}, result{}, nil, err
+		return handling.UndoStatus{}, result{}, nil, err
 	case s.ok && res.state == bus.OperationDone:
-		return undoStatus{done: true, known: true}, res, nil, nil
+		return handling.UndoStatus{Done: true, Known: true}, res, nil, nil
 	case s.showsNoEffect():
-		return undoStatus{known: true}, result{}, nil, nil
+		return handling.UndoStatus{Known: true}, result{}, nil, nil
 	case s.stored: // an outcome is stored, but the handler does not return it
-		return undoStatus{}, result{}, nil, nil
+		return handling.UndoStatus{}, result{}, nil, nil
 	case s.ok && res.code != CodePanic: // the type has no idempotency key, or this bus rejects the command
 		d.log.Debug("the command being undone cannot be cancelled by idempotency key", "type", c.Type, "id", c.ID, "state", res.state, "code", res.code)
-		return undoStatus{}, result{}, nil, nil
+		return handling.UndoStatus{}, result{}, nil, nil
 	}
-	return undoStatus{}, result{}, s.err, nil
+	return handling.UndoStatus{}, result{}, s.err, nil
 }
 
 // sagaRowsSQL reads the commands that are about to run ($1) and, with their data, the commands that they undo ($2). It

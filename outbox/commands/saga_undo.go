@@ -9,8 +9,9 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/handling"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 const (
@@ -64,12 +65,12 @@ func (d *Dispatcher) withNoEvents(c bus.Command, res result) result {
 
 // skipUndo returns the result of an undo whose [flow.Condition] keeps it from its handler. status and success describe
 // the command that it undoes.
-func (d *Dispatcher) skipUndo(ctx context.Context, e *entry, status undoStatus, success result) (_ result, skipped bool, _ error) {
+func (d *Dispatcher) skipUndo(ctx context.Context, e *entry, status handling.UndoStatus, success result) (_ result, skipped bool, _ error) {
 	condition := flow.Condition(e.event.Metadata.Headers[wire.HeaderUndoIf])
 	res := result{state: bus.OperationDone, finalized: true}
 	switch {
-	case condition == "", e.undoneRow != nil && !(status.known && d.onlyAppends(e.undoneRow.command)):
-	case !status.done:
+	case condition == "", e.undoneRow != nil && !(status.Known && d.onlyAppends(e.undoneRow.command)):
+	case !status.Done:
 		res.code = flow.CodeNotStored
 	case success.noEvents:
 		res.code = flow.CodeNoEvents

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
@@ -23,14 +24,14 @@ type sagaFixture struct {
 	sender *SagaSender
 
 	mu       sync.Mutex
-	statuses map[uuid.UUID][]undoStatus // results of WasCarriedOut, by the ID of the undone command
+	statuses map[uuid.UUID][]handling.UndoStatus // results of WasCarriedOut, by the ID of the undone command
 }
 
 // newSagaFixture returns a fixture in which commands of type anything serve as undos. Their handler records the results
 // of WasCarriedOut.
 func newSagaFixture(t testing.TB) *sagaFixture {
 	t.Helper()
-	f := &sagaFixture{fixture: newFixture(t), statuses: map[uuid.UUID][]undoStatus{}}
+	f := &sagaFixture{fixture: newFixture(t), statuses: map[uuid.UUID][]handling.UndoStatus{}}
 	f.sender = ForSagas(f.bus, f.store.Outbox())
 	f.onAnything(func(ctx context.Context, _ anything) (bus.Reply, error) {
 		f.recordUndoStatus(ctx)
@@ -44,13 +45,13 @@ func (f *sagaFixture) recordUndoStatus(ctx context.Context) {
 	done, known := WasCarriedOut(ctx)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.statuses[c.Undoes] = append(f.statuses[c.Undoes], undoStatus{done, known})
+	f.statuses[c.Undoes] = append(f.statuses[c.Undoes], handling.UndoStatus{Done: done, Known: known})
 }
 
-func (f *sagaFixture) undoStatuses(do uuid.UUID) []undoStatus {
+func (f *sagaFixture) undoStatuses(do uuid.UUID) []handling.UndoStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]undoStatus(nil), f.statuses[do]...)
+	return append([]handling.UndoStatus(nil), f.statuses[do]...)
 }
 
 // newCommand returns the forward command of a saga step.

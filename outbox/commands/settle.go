@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/command/tokens"
+	"github.com/daybook-go/daybook/internal/command/wire"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -21,7 +22,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // finalize makes res irrevocable by settling the command, so that no attempt still in flight can take effect. If the

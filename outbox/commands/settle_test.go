@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -143,8 +144,8 @@ func TestUndoSettlesUnknownCommandType(t *testing.T) {
 	f.insertAndEnqueue(undoDone, undoNever)
 	f.awaitReply(undoDone, flow.ReplyDone)
 	f.awaitReply(undoNever, flow.ReplyDone)
-	f.wantUndoStatus(done, 1, undoStatus{done: true, known: true})
-	f.wantUndoStatus(never, 1, undoStatus{}) // unknown, because the type might be declared WithoutKey
+	f.wantUndoStatus(done, 1, handling.UndoStatus{Done: true, Known: true})
+	f.wantUndoStatus(never, 1, handling.UndoStatus{}) // unknown, because the type might be declared WithoutKey
 	if _, err := capable.Dispatch(t.Context(), toBusCommand(never)); !errors.Is(err, aggregate.ErrExpired) {
 		t.Errorf("rerun of the undone command: got %v, want ErrExpired", err)
 	}
@@ -167,5 +168,5 @@ func TestUndoFailsIfUnknownTypeCannotBeSettled(t *testing.T) {
 	if r := f.awaitReply(undo, flow.ReplyFailed); !strings.Contains(r.Reason, "the disk is full") {
 		t.Errorf("got reply %+v, want the store's error", r)
 	}
-	f.wantUndoStatus(do, 0, undoStatus{})
+	f.wantUndoStatus(do, 0, handling.UndoStatus{})
 }

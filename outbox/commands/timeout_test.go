@@ -15,9 +15,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/fair"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 // wantDeadlineWithin checks that a handler has at most limit left.

@@ -11,13 +11,14 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // wantUndoStatus checks that undo handlers ran n times for the command do, and that WasCarriedOut returned want each
 // time.
-func (f *sagaFixture) wantUndoStatus(do flow.Command, n int, want undoStatus) {
+func (f *sagaFixture) wantUndoStatus(do flow.Command, n int, want handling.UndoStatus) {
 	f.t.Helper()
 	statuses := f.undoStatuses(do.ID)
 	for _, u := range statuses {
@@ -39,13 +40,13 @@ func TestUndoLearnsOutcomeOfItsCommand(t *testing.T) {
 	for name, test := range map[string]struct {
 		do     any
 		before func(flow.Command)
-		want   undoStatus
+		want   handling.UndoStatus
 	}{
-		"never delivered":                {add{"never", 1}, nil, undoStatus{known: true}},
-		"executed":                       {add{"done", 1}, func(c flow.Command) { f.enqueue(c); f.awaitReply(c, flow.ReplyDone) }, undoStatus{done: true, known: true}},
-		"refused":                        {add{"refused", -1}, func(c flow.Command) { f.enqueue(c); f.awaitReply(c, flow.ReplyRefused) }, undoStatus{known: true}},
-		"executed and known to the saga": {add{"known", 1}, func(c flow.Command) { f.recordReply(c, flow.ReplyDone, "", "") }, undoStatus{done: true, known: true}},
-		"without a key":                  {anything{"without"}, nil, undoStatus{}},
+		"never delivered":                {add{"never", 1}, nil, handling.UndoStatus{Known: true}},
+		"executed":                       {add{"done", 1}, func(c flow.Command) { f.enqueue(c); f.awaitReply(c, flow.ReplyDone) }, handling.UndoStatus{Done: true, Known: true}},
+		"refused":                        {add{"refused", -1}, func(c flow.Command) { f.enqueue(c); f.awaitReply(c, flow.ReplyRefused) }, handling.UndoStatus{Known: true}},
+		"executed and known to the saga": {add{"known", 1}, func(c flow.Command) { f.recordReply(c, flow.ReplyDone, "", "") }, handling.UndoStatus{Done: true, Known: true}},
+		"without a key":                  {anything{"without"}, nil, handling.UndoStatus{}},
 	} {
 		do := f.newCommand(test.do)
 		f.insertRow(do)
@@ -65,7 +66,7 @@ func TestUndoLearnsOutcomeOfItsCommand(t *testing.T) {
 		undo := f.newUndo(do, "undo "+do.Type)
 		f.insertAndEnqueue(undo)
 		f.awaitReply(undo, flow.ReplyDone)
-		f.wantUndoStatus(do, 1, undoStatus{})
+		f.wantUndoStatus(do, 1, handling.UndoStatus{})
 	}
 	if done, known := WasCarriedOut(t.Context()); done || known {
 		t.Error("WasCarriedOut returned true outside an undo")
@@ -85,7 +86,7 @@ func TestUndoCancelsLateCommand(t *testing.T) {
 		undo := f.newUndo(do, "undo")
 		f.insertAndEnqueue(undo)
 		f.awaitReply(undo, flow.ReplyDone)
-		f.wantUndoStatus(do, 1, undoStatus{known: true})
+		f.wantUndoStatus(do, 1, handling.UndoStatus{Known: true})
 	}
 	f.closeSteps(closed)
 	for range 2 {
@@ -129,7 +130,7 @@ func TestUndoInSameBatchAsItsCommand(t *testing.T) {
 		f.awaitReply(undos[n], flow.ReplyDone)
 		statuses := f.undoStatuses(do.ID)
 		got := f.numbers(fmt.Sprint("till ", n))
-		if len(statuses) != 1 || !statuses[0].known || statuses[0].done != (len(got) == 1) || len(got) > 1 {
+		if len(statuses) != 1 || !statuses[0].Known || statuses[0].Done != (len(got) == 1) || len(got) > 1 {
 			t.Errorf("till %d has %v, which does not match the undo's status %+v", n, got, statuses)
 		}
 		executed += len(got)
@@ -176,8 +177,8 @@ func TestUndoCancelsCommandInFlight(t *testing.T) {
 		f.insertAndEnqueue(undo)
 		f.awaitReply(undo, flow.ReplyDone)
 	}
-	f.wantUndoStatus(deciding, 1, undoStatus{known: true})
-	f.wantUndoStatus(committed, 1, undoStatus{done: true, known: true})
+	f.wantUndoStatus(deciding, 1, handling.UndoStatus{Known: true})
+	f.wantUndoStatus(committed, 1, handling.UndoStatus{Done: true, Known: true})
 	close(resume)
 	var refused int
 	for range 2 {
@@ -235,8 +236,8 @@ func TestRestartedUndoGetsSameStatus(t *testing.T) {
 	if len(statuses) != 6 {
 		t.Errorf("got statuses %v, want 6", statuses)
 	}
-	f.wantUndoStatus(never, len(f.undoStatuses(never.ID)), undoStatus{known: true})
-	f.wantUndoStatus(done, len(f.undoStatuses(done.ID)), undoStatus{done: true, known: true})
+	f.wantUndoStatus(never, len(f.undoStatuses(never.ID)), handling.UndoStatus{Known: true})
+	f.wantUndoStatus(done, len(f.undoStatuses(done.ID)), handling.UndoStatus{Done: true, Known: true})
 	f.wantNumbers("never", 0)
 	f.wantNumbers("done", 1)
 }
@@ -259,12 +260,12 @@ func TestUndoFailsIfCommandCannotBeSettled(t *testing.T) {
 	if r := f.awaitReply(undo, flow.ReplyFailed); r.Code != CodeExhausted {
 		t.Errorf("got reply %+v, want CodeExhausted", r)
 	}
-	f.wantUndoStatus(do, 0, undoStatus{})
+	f.wantUndoStatus(do, 0, handling.UndoStatus{})
 	store.recovered.Store(true)
 	another := f.newUndo(do, "undo")
 	f.insertAndEnqueue(another)
 	f.awaitReply(another, flow.ReplyDone)
-	f.wantUndoStatus(do, 1, undoStatus{known: true})
+	f.wantUndoStatus(do, 1, handling.UndoStatus{Known: true})
 	f.enqueue(do)
 	f.drain()
 	f.wantNumbers("a", 0)

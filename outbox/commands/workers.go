@@ -7,11 +7,11 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/fair"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 // errorPause is how long a command waits after the dispatcher itself has failed at it.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/daybook-go/daybook/internal/messaging/subscribe"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 // delivery is a message from the broker. It is acknowledged after its effects are committed.

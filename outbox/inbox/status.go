@@ -14,10 +14,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/messaging/subscribe"
 	brokers "github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/report"
-	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 // refusalLogInterval is the minimum time between two log records about messages that are refused for the same reason.

@@ -32,9 +32,9 @@ var messageReaders = map[string]string{
 	"projection/internal/mapping/Explain":    "finds its own marker: a plain query can only raise an error by a failed cast",
 	"projection/internal/standby/isOutdated": "finds its own marker: a plain query can only raise an error by a failed cast",
 
-	"outbox/internal/subscribe/WithCause": "Watermill passes on the errors of any broker as text",
-	"outbox/jetstream/request":            "NATS names the denied subject only in the text",
-	"outbox/jetstream/noteViolation":      "NATS names the denied subject only in the text",
+	"internal/messaging/subscribe/WithCause": "Watermill passes on the errors of any broker as text",
+	"outbox/jetstream/request":               "NATS names the denied subject only in the text",
+	"outbox/jetstream/noteViolation":         "NATS names the denied subject only in the text",
 }
 
 func TestNoCodeParsesErrorTexts(t *testing.T) {

@@ -84,7 +84,7 @@ var tableRules = map[string]tableRule{
 	"internal/readmodel/viewcheck":  {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
 	"outbox":                        {reads: "store"},
-	"outbox/internal/messagesql": {
+	"internal/messaging/messagesql": {
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},

@@ -16,8 +16,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/groupcommit"
+	"github.com/daybook-go/daybook/internal/messaging/messagesql"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/outbox/internal/messagesql"
 )
 
 const (
