@@ -12,7 +12,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/speedups"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
@@ -33,7 +35,7 @@ type workers struct {
 	// registered for it.
 	schedules  *schedule.Runner
 	sagas      *saga.Manager
-	dispatcher *commands.Dispatcher
+	dispatcher *dispatch.Dispatcher
 }
 
 // sources create a reader of the log or the outbox for each component.
@@ -60,9 +62,9 @@ func (a *App) newWorkers(from sources) (workers, error) {
 			all.components = append(all.components, c)
 		}
 	}
-	cfg.Sagas.Wake, cfg.Commands.Wake = a.wake, a.wake
+	cfg.Sagas.Wake = a.wake
 
-	events, queued := from.log, commands.Local(from.outbox())
+	events, queued := from.log, dispatch.Local(from.outbox())
 	if s := w.EventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
 		config := s.Config
 		config.CatchUp = from.log()
@@ -92,12 +94,12 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		all.schedules = runner
 	}
 	if len(w.Sagas) > 0 {
-		manager, err := saga.NewManager(a.pool, events(), commands.ForSagas(a.bus, from.outbox()), cfg.Sagas, w.Sagas...)
+		manager, err := saga.NewManager(a.pool, events(), dispatch.ForSagas(a.bus, from.outbox()), cfg.Sagas, w.Sagas...)
 		add(Sagas, manager, err)
 		all.sagas = manager
 	}
 	if len(a.bus.Types()) > 0 {
-		dispatcher, err := commands.NewDispatcher(a.pool, queued, a.bus, cfg.Commands)
+		dispatcher, err := dispatch.NewDispatcher(a.pool, queued, a.bus, dispatch.Config{Config: cfg.Commands, Tuning: inner.Of(&cfg).Commands, Wake: a.wake})
 		add(Sagas, dispatcher, err)
 		all.dispatcher = dispatcher
 	}

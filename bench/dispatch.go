@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -188,8 +189,8 @@ func runWorkerProcess(ctx context.Context) error {
 	}
 	defer store.Close()
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), callBus(store),
-		commands.Config{Workers: dispatchWorkers, Wake: store.Wake, Logger: logger})
+	dispatcher, err := dispatch.NewDispatcher(pool, dispatch.Local(store.Outbox()), callBus(store),
+		dispatch.Config{Workers: dispatchWorkers, Wake: store.Wake, Logger: logger})
 	if err != nil {
 		return err
 	}

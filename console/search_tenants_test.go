@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -23,8 +24,8 @@ func TestSearchNeedsNoTenant(t *testing.T) {
 	type mail struct{ Bounces bool }
 	d := &depot{pool: pgtest.New(t)}
 	cfg := daybook.Config{Tenants: true, Logger: slog.New(slog.DiscardHandler), Projections: projection.Config{Attempts: 1}}
-	cfg.Sagas.LocalBudget = -1          // otherwise only the steps that happen to be slow are listed as commands
-	cfg.Commands.CleanEvery = time.Hour // only the outbox has the target of a sent mail
+	cfg.Sagas.LocalBudget = -1                     // otherwise only the steps that happen to be slow are listed as commands
+	inner.Of(&cfg).Commands.CleanEvery = time.Hour // only the outbox has the target of a sent mail
 	app := daybook.New(d.pool, cfg)
 	t.Cleanup(app.Close)
 	d.delivery(app)

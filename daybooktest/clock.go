@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/instrument/appview"
 )
 
@@ -37,7 +38,7 @@ func StartAt(t testing.TB, start time.Time, cfg daybook.Config, register func(*d
 	}
 	for field, own := range map[string]func() time.Time{
 		"Clock": cfg.Clock, "Store.Clock": cfg.Store.Clock, "Sagas.Clock": cfg.Sagas.Clock, "Schedules.Clock": cfg.Schedules.Clock,
-		"Commands.Clock": cfg.Commands.Clock, "Commands.RetryClock": cfg.Commands.RetryClock,
+		"Commands.Clock": cfg.Commands.Clock,
 	} {
 		if own != nil {
 			t.Fatalf("daybooktest: StartAt: Config.%s is set, and Advance cannot move it: leave it unset, or call Start", field)
@@ -46,7 +47,7 @@ func StartAt(t testing.TB, start time.Time, cfg daybook.Config, register func(*d
 	c := new(clock)
 	c.set(start)
 	cfg.Clock = c.now
-	cfg.Commands.ExactRetryClock = true
+	inner.Of(&cfg).Commands.ExactRetryClock = true
 	app := Start(t, cfg, register)
 	app.clock = c
 	return app

@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -56,7 +56,7 @@ func withTrip(f func(ctx context.Context, pool *pgxpool.Pool) error) {
 		if err := saga.Install(ctx, pool, tripsSaga); err != nil {
 			return err
 		}
-		manager, err := saga.NewManager(pool, store.Log(), commands.ForSagas(b, store.Outbox()), saga.Config{}, tripsSaga)
+		manager, err := saga.NewManager(pool, store.Log(), dispatch.ForSagas(b, store.Outbox()), saga.Config{}, tripsSaga)
 		if err != nil {
 			return err
 		}

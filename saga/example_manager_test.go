@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -64,12 +64,12 @@ func ExampleNewManager() {
 		if err := saga.Install(ctx, pool, welcome); err != nil { // when you migrate
 			return err
 		}
-		sender := commands.ForSagas(b, store.Outbox())
+		sender := dispatch.ForSagas(b, store.Outbox())
 		manager, err := saga.NewManager(pool, store.Log(), sender, saga.Config{Wake: store.Wake}, welcome)
 		if err != nil {
 			return err
 		}
-		dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), b, commands.Config{Wake: store.Wake})
+		dispatcher, err := dispatch.NewDispatcher(pool, dispatch.Local(store.Outbox()), b, dispatch.Config{Wake: store.Wake})
 		if err != nil {
 			return err
 		}

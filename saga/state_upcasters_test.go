@@ -13,11 +13,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -81,7 +81,7 @@ func (o *fineFixture) deploy(d saga.Definition) {
 	})
 	livetest.Check(o, saga.Install(o.Context(), o.pool, d))
 	cfg := saga.Config{StrictFields: o.strict, Attempts: 1, Poll: 20 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
-	m, err := saga.NewManager(o.pool, o.store.Log(), commands.ForSagas(b, o.store.Outbox()), cfg, d)
+	m, err := saga.NewManager(o.pool, o.store.Log(), dispatch.ForSagas(b, o.store.Outbox()), cfg, d)
 	livetest.Check(o, err)
 	o.manager, o.stop = m, livetest.Start(o, m.Run)
 }

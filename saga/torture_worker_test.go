@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -67,7 +67,7 @@ func (w worker) run(ctx context.Context) error {
 	}
 	defer store.Close()
 	b := ordersBus(store, w.forgetful, afterExecution(w.reached))
-	sender := saga.Sender(commands.ForSagas(b, store.Outbox()))
+	sender := saga.Sender(dispatch.ForSagas(b, store.Outbox()))
 	if w.sender != nil {
 		sender = w.sender(sender)
 	}
@@ -84,7 +84,7 @@ func (w worker) run(ctx context.Context) error {
 		runs = append(runs, m.Run)
 	}
 	for range w.dispatchers {
-		d, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), b, commands.Config{Lease: tortureLease, Wake: store.Wake, Logger: logger})
+		d, err := dispatch.NewDispatcher(pool, dispatch.Local(store.Outbox()), b, dispatch.Config{Lease: tortureLease, Wake: store.Wake, Logger: logger})
 		if err != nil {
 			return err
 		}

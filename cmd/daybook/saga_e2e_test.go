@@ -11,10 +11,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -108,7 +108,7 @@ func (d *parcelFixture) bus() *bus.Bus {
 
 func (d *parcelFixture) startDispatcher() (stop func()) {
 	d.t.Helper()
-	dispatcher, err := commands.NewDispatcher(d.pool, commands.Local(d.store.Outbox()), d.bus(), commands.Config{Wake: d.store.Wake, Logger: slog.New(slog.DiscardHandler)})
+	dispatcher, err := dispatch.NewDispatcher(d.pool, dispatch.Local(d.store.Outbox()), d.bus(), dispatch.Config{Wake: d.store.Wake, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func (d *parcelFixture) startDispatcher() (stop func()) {
 
 func (d *parcelFixture) startManager() (stop func()) {
 	d.t.Helper()
-	manager, err := saga.NewManager(d.pool, d.store.Log(), commands.ForSagas(d.bus(), d.store.Outbox()),
+	manager, err := saga.NewManager(d.pool, d.store.Log(), dispatch.ForSagas(d.bus(), d.store.Outbox()),
 		saga.Config{Poll: 20 * time.Millisecond, Wake: d.store.Wake}, deliveries())
 	if err != nil {
 		d.t.Fatal(err)

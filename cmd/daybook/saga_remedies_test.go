@@ -16,10 +16,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -120,12 +120,12 @@ func TestRemediesAreAccepted(t *testing.T) {
 		t.Fatal(err)
 	}
 	commandBus := b.bus(store)
-	dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), commandBus, commands.Config{Wake: store.Wake, Attempts: 1, Logger: slog.New(slog.DiscardHandler)})
+	dispatcher, err := dispatch.NewDispatcher(pool, dispatch.Local(store.Outbox()), commandBus, dispatch.Config{Wake: store.Wake, Attempts: 1, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	stopDispatcher := livetest.Start(t, dispatcher.Run)
-	manager, err := saga.NewManager(pool, store.Log(), commands.ForSagas(commandBus, store.Outbox()), saga.Config{
+	manager, err := saga.NewManager(pool, store.Log(), dispatch.ForSagas(commandBus, store.Outbox()), saga.Config{
 		Poll: 10 * time.Millisecond, RetryBase: time.Millisecond, RetryCap: 2 * time.Millisecond, Attempts: 2, Wake: store.Wake, Logger: slog.New(slog.DiscardHandler),
 	}, definitions...)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -49,7 +50,7 @@ func TestAttemptsAndFinishedCommandsAreShown(t *testing.T) {
 	)
 	pool := pgtest.New(t)
 	cfg := daybook.Config{Logger: slog.New(slog.DiscardHandler), Sagas: saga.Config{Poll: 20 * time.Millisecond}}
-	cfg.Commands.CleanEvery = time.Hour // only the outbox has the target of a sent mail
+	inner.Of(&cfg).Commands.CleanEvery = time.Hour // only the outbox has the target of a sent mail
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
 	events := eventstore.NewCatalog(eventstore.TypeOf[placed]("order.placed"))

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // Two callers send each command, so that groups meet duplicates and locked IDs.
@@ -27,7 +27,7 @@ func TestConcurrentEnqueueBehindPooler(t *testing.T) {
 	check(t, err)
 	pool := livetest.Connect(t, cfg)
 	check(t, postgres.Migrate(ctx, pool, postgres.MigrateConfig{}))
-	queue, err := commands.NewQueue(pool, commands.QueueConfig{})
+	queue, err := dispatch.NewQueue(pool, dispatch.QueueConfig{})
 	check(t, err)
 	var callers sync.WaitGroup
 	for caller := range 16 {

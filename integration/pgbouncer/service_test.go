@@ -18,9 +18,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -254,10 +254,10 @@ func testSagas(s service) {
 		}},
 	})
 	check(s.T, saga.Install(s.Context(), s.pool, definition))
-	manager, err := saga.NewManager(s.pool, s.store.Log(), commands.ForSagas(b, s.store.Outbox()), saga.Config{Wake: s.store.Wake}, definition)
+	manager, err := saga.NewManager(s.pool, s.store.Log(), dispatch.ForSagas(b, s.store.Outbox()), saga.Config{Wake: s.store.Wake}, definition)
 	check(s.T, err)
 	background(s.T, manager.Run)
-	dispatcher, err := commands.NewDispatcher(s.pool, commands.Local(s.store.Outbox()), b, commands.Config{Wake: s.store.Wake})
+	dispatcher, err := dispatch.NewDispatcher(s.pool, dispatch.Local(s.store.Outbox()), b, dispatch.Config{Wake: s.store.Wake})
 	check(s.T, err)
 	background(s.T, dispatcher.Run)
 	reaches := func(order, state string, stockVersion int) {

@@ -1,8 +1,6 @@
-// Package commands executes commands asynchronously. A sender stores a command in the outbox, and a [Dispatcher] passes
-// it to a bus later, possibly in another process. The command's status and result are recorded as an operation, which
+// Package commands declares queued commands. A sender stores a command in the outbox, and a dispatcher passes it to
+// the bus later, possibly in another process. The command's status and result are recorded as an operation, which
 // the sender can poll or watch.
-//
-// # With App
 //
 // A daybook.App runs a dispatcher in every process that has the Sagas role, which is on by default. Enqueue a
 // registered command, and watch its operation:
@@ -18,26 +16,11 @@
 //		fmt.Println(operation.State) // the last operation has the result
 //	}
 //
-// Tune the dispatcher with daybook.Config.Commands, which is a [Config].
+// Tune the dispatcher with daybook.Config.Commands, which is a [dispatch.Config].
 //
-// To send a command as part of your own transaction, call app.WithTx(tx).Enqueue, or [Enqueue] without an App. To
+// To send a command as part of your own transaction, call app.WithTx(tx).Enqueue, or [Enqueue] in a handler. To
 // receive the result as a message, name a topic with [bus.ReplyTo] and read it with [DecodeReply]. A slow handler can
 // report its progress with [Progress].
-//
-// # Without App
-//
-// Create a [Queue] for senders, and run a [Dispatcher] in each worker process. The bus b needs the [bus.Idempotent]
-// middleware.
-//
-//	queue, err := commands.NewQueue(pool, commands.QueueConfig{Wake: store.Wake})
-//	command, err := b.Prepare(ctx, Withdraw{Cents: 100}, bus.To("42"))
-//	id, err := queue.Enqueue(ctx, command)
-//
-//	dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), b, commands.Config{})
-//	err = dispatcher.Run(ctx)
-//
-// [Local] reads commands directly from the outbox, so no broker is needed. [ForSagas] connects a saga manager to the same
-// dispatcher.
 //
 // # Guarantees
 //
@@ -50,10 +33,9 @@
 //     result never changes, unless an operator retries a failed command or its abandoned handler succeeds.
 //   - A failed command is kept until an operator retries or dismisses it with "daybook command". A saga keeps its own.
 //   - A command whose deadline passes before it starts never runs.
-//   - A failing command is retried with backoff and without occupying a worker: in an App, for 15 minutes by default.
+//   - A failing command is retried with backoff and without occupying a worker: for 15 minutes by default.
 //   - An outage of the store's database uses up neither the attempts nor the timeout of a command. Only the attempt of
 //     a saga's call counts, because it may have reached its provider.
 //
-// See [Dispatcher] for failure handling and limits, and [SagaSender] for the additional guarantees that sagas get.
 // [CodeUnknownType] and the constants beside it list the reasons why a command can fail.
 package commands

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -51,11 +52,11 @@ func withStore(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.S
 // the same key returns the same operation and has no second effect.
 func ExampleQueue() {
 	withStore(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, b *bus.Bus) error {
-		queue, err := commands.NewQueue(pool, commands.QueueConfig{Wake: store.Wake})
+		queue, err := dispatch.NewQueue(pool, dispatch.QueueConfig{Wake: store.Wake})
 		if err != nil {
 			return err
 		}
-		dispatcher, err := commands.NewDispatcher(pool, commands.Local(store.Outbox()), b, commands.Config{})
+		dispatcher, err := dispatch.NewDispatcher(pool, dispatch.Local(store.Outbox()), b, dispatch.Config{})
 		if err != nil {
 			return err
 		}

@@ -9,11 +9,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )
 
-var _ saga.Sender = (*commands.SagaSender)(nil)
+var _ saga.Sender = (*dispatch.SagaSender)(nil)
 
 // Bonus is a command that pays money into the account that it is addressed to.
 type Bonus struct{ Cents int64 }
@@ -28,7 +29,7 @@ type TakeBack struct{ Cents int64 }
 func ExampleForSagas() {
 	withStore(func(ctx context.Context, _ *pgxpool.Pool, store *postgres.Store, b *bus.Bus) error {
 		bus.HandleAddressed(b, bus.TypeOf[Bonus]("account.bonus"), aggregate.NewRepository(store, accounts), Bonus.Decide)
-		sender := commands.ForSagas(b, store.Outbox()) // for saga.NewManager
+		sender := dispatch.ForSagas(b, store.Outbox()) // for saga.NewManager
 
 		c, err := sender.Prepare(ctx, "42", Bonus{500})
 		if err != nil {

@@ -12,11 +12,11 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/staging"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 	"github.com/daybook-go/daybook/saga/internal/store"
@@ -25,14 +25,14 @@ import (
 // faultySender is a [saga.Sender] that duplicates or withholds commands, as the run's disturbance requires.
 type faultySender struct {
 	r     *crashRun
-	inner atomic.Pointer[commands.SagaSender] // of the current manager process
+	inner atomic.Pointer[dispatch.SagaSender] // of the current manager process
 }
 
 var (
 	_ saga.Sender           = (*faultySender)(nil)
 	_ flow.EffectChecker    = (*faultySender)(nil)
 	_ runtime.StagingSender = (*faultySender)(nil)
-	_ runtime.StagingSender = (*commands.SagaSender)(nil)
+	_ runtime.StagingSender = (*dispatch.SagaSender)(nil)
 )
 
 func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }

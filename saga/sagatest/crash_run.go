@@ -18,13 +18,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 	"github.com/daybook-go/daybook/saga/internal/store"
@@ -165,11 +165,11 @@ func (r *crashRun) supervise(ctx context.Context, name string, process func(cont
 
 func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.scenario.Bus(r.world)
-	if err := commands.HandleCalls(b, r.def); err != nil {
+	if err := dispatch.HandleCalls(b, r.def); err != nil {
 		return err
 	}
 	r.managerBus.Store(b)
-	r.sender.inner.Store(commands.ForSagas(b, r.world.Store.Outbox()))
+	r.sender.inner.Store(dispatch.ForSagas(b, r.world.Store.Outbox()))
 	var budget time.Duration
 	if r.fault.local {
 		budget = runTimeout
@@ -215,13 +215,13 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 			return reply, err
 		}
 	})
-	if err := commands.HandleCalls(b, r.def); err != nil {
+	if err := dispatch.HandleCalls(b, r.def); err != nil {
 		return err
 	}
 	if r.fault.local {
 		r.handResultsToManager(b)
 	}
-	d, err := commands.NewDispatcher(pool, commands.Local(r.world.Store.Outbox()), b, commands.Config{
+	d, err := dispatch.NewDispatcher(pool, dispatch.Local(r.world.Store.Outbox()), b, dispatch.Config{
 		Lease: r.lease(), Wake: r.world.Store.Wake, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
-	later "github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -63,7 +63,7 @@ func newFixture(t *testing.T) *fixture {
 	})
 	logger := slog.New(slog.NewTextHandler(w.log, nil))
 	w.bus = commands.NewBus(w.store, w.book, commands.Config{TellIfRunning: true})
-	queue, err := later.NewQueue(w.pool, later.QueueConfig{Wake: w.store.Wake})
+	queue, err := dispatch.NewQueue(w.pool, dispatch.QueueConfig{Wake: w.store.Wake})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,13 +13,13 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/api"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
-	later "github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 )
 
 // startDispatcher executes asynchronous commands until the test ends.
 func (w *fixture) startDispatcher(t *testing.T) {
 	t.Helper()
-	dispatcher, err := later.NewDispatcher(w.pool, later.Local(w.store.Outbox()), w.bus, later.Config{})
+	dispatcher, err := dispatch.NewDispatcher(w.pool, dispatch.Local(w.store.Outbox()), w.bus, dispatch.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

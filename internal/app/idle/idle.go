@@ -14,12 +14,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/progress"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -38,7 +38,7 @@ type Workload struct {
 
 	// These workers need not run in this process. Each is nil if nothing is registered for it.
 	Sagas      *saga.Manager
-	Dispatcher *commands.Dispatcher
+	Dispatcher *dispatch.Dispatcher
 	Schedules  *schedule.Runner
 }
 

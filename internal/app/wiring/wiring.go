@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/instrument/appview"
 	"github.com/daybook-go/daybook/outbox"
@@ -37,6 +38,11 @@ type Program struct {
 	// EventTopic and CommandTopic are nil when consumers read PostgreSQL directly.
 	EventTopic, CommandTopic *Subscription
 	Mistakes                 []error
+}
+
+// Tuning holds the settings of an App that only tests change.
+type Tuning struct {
+	Commands dispatch.Tuning
 }
 
 // Aggregate is a registered aggregate type.

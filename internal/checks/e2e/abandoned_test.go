@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -178,7 +179,7 @@ func TestHandlerThatOutlastsAShutdownIsUndoneAgain(t *testing.T) {
 	apptest.PlaceOrder(t, old, "1")
 	c.await(t, "the carrier", "ask")
 	stop()
-	if err := <-stopped; !errors.As(err, new(*commands.ShutdownError)) {
+	if err := <-stopped; !errors.As(err, new(*dispatch.ShutdownError)) {
 		t.Fatalf("got %v, want a ShutdownError", err)
 	}
 	apptest.Start(t, newApp(func(context.Context) error { return bus.Permanent(errProviderDown) }))

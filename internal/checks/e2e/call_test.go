@@ -18,11 +18,11 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -339,13 +339,13 @@ func TestCallsNeedHandlersWithoutApp(t *testing.T) {
 	}
 	b := bus.New(bus.Config{})
 	newManager := func() error {
-		_, err := saga.NewManager(app.Pool, store.Log(), commands.ForSagas(b, store.Outbox()), saga.Config{}, def)
+		_, err := saga.NewManager(app.Pool, store.Log(), dispatch.ForSagas(b, store.Outbox()), saga.Config{}, def)
 		return err
 	}
 	if err := newManager(); err == nil || !strings.Contains(err.Error(), "commands.HandleCalls") {
 		t.Errorf("got %v, want an error with the remedy", err)
 	}
-	if err := errors.Join(commands.HandleCalls(b, def), newManager()); err != nil {
+	if err := errors.Join(dispatch.HandleCalls(b, def), newManager()); err != nil {
 		t.Fatal(err)
 	}
 	_, err = b.Dispatch(t.Context(), bus.Command{Type: "saga.signup.v1.admit", Target: uuid.NewString(), Payload: signup{}})
@@ -353,7 +353,7 @@ func TestCallsNeedHandlersWithoutApp(t *testing.T) {
 		t.Errorf("got %v and %d calls for a command that no saga sent, want it rejected", err, len(states))
 	}
 	withCodec := signupSaga(saga.Step[signup]{Name: "other", Do: saga.Call(calls.record, nil, bus.EncodedAs(eventstore.JSON)), Pivot: true})
-	if err := commands.HandleCalls(b, withCodec); err == nil || !strings.Contains(err.Error(), "except WithLimit") {
+	if err := dispatch.HandleCalls(b, withCodec); err == nil || !strings.Contains(err.Error(), "except WithLimit") {
 		t.Errorf("got %v, want an error about the option", err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -94,8 +95,8 @@ func TestOutageCausesFewFailedCalls(t *testing.T) {
 	var elapsed, failed atomic.Int64
 	start := time.Now()
 	cfg := daybook.Config{Logger: slog.New(slog.DiscardHandler)}
-	cfg.Commands.RetryClock = func() time.Time { return start.Add(time.Duration(elapsed.Load())) }
-	cfg.Commands.ExactRetryClock = true
+	inner.Of(&cfg).Commands.RetryClock = func() time.Time { return start.Add(time.Duration(elapsed.Load())) }
+	inner.Of(&cfg).Commands.ExactRetryClock = true
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
 	var keys sync.Map
@@ -114,7 +115,7 @@ func TestOutageCausesFewFailedCalls(t *testing.T) {
 	for time.Duration(elapsed.Load()) < outage {
 		livetest.Until(t, pool, "all calls wait for the next probe", `
 			SELECT (SELECT count(*) FROM daybook.queued_commands WHERE claim IS NULL AND type LIKE 'saga.%') = $1
-			   AND EXISTS (SELECT FROM daybook.command_lanes WHERE probe_at > $2)`, orders, cfg.Commands.RetryClock())
+			   AND EXISTS (SELECT FROM daybook.command_lanes WHERE probe_at > $2)`, orders, inner.Of(&cfg).Commands.RetryClock())
 		elapsed.Add(int64(time.Second))
 	}
 	elapsed.Add(int64(time.Minute))

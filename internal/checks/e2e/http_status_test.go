@@ -29,9 +29,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -125,8 +125,8 @@ func errorsByStatus() map[int]map[string]error {
 			"outbox.NotInstalledError":          &outbox.NotInstalledError{},
 			"outbox.PublishError":               &outbox.PublishError{Err: cause},
 			"outbox.ShutdownError":              &outbox.ShutdownError{},
-			"outbox/commands.NotInstalledError": &commands.NotInstalledError{},
-			"outbox/commands.ShutdownError":     &commands.ShutdownError{},
+			"outbox/commands.NotInstalledError": &dispatch.NotInstalledError{},
+			"outbox/commands.ShutdownError":     &dispatch.ShutdownError{},
 			"outbox/inbox.GapError":             &inbox.GapError{},
 			"outbox/inbox.NotInstalledError":    &inbox.NotInstalledError{},
 			"outbox/inbox.ShapeError":           &inbox.ShapeError{},

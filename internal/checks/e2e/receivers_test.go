@@ -15,6 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -71,10 +73,12 @@ func (e *endpoints) call(ctx context.Context, endpoint string) error {
 func (e *endpoints) now() time.Time { return time.Unix(2e9+e.seconds.Load(), 0) }
 
 func (e *endpoints) open(tenants bool, opts ...bus.TypeOption) {
-	e.app = daybook.New(e.pool, daybook.Config{
+	cfg := daybook.Config{
 		Tenants: tenants, MaxConns: apptest.FewConns, Logger: slog.New(slog.DiscardHandler),
-		Commands: commands.Config{Workers: 16, Timeout: time.Hour, RetryFor: time.Hour, RetryClock: e.now, ExactRetryClock: true},
-	})
+		Commands: commands.Config{Workers: 16, Timeout: time.Hour, RetryFor: time.Hour},
+	}
+	inner.Of(&cfg).Commands = dispatch.Tuning{RetryClock: e.now, ExactRetryClock: true}
+	e.app = daybook.New(e.pool, cfg)
 	e.t.Cleanup(e.app.Close)
 	daybook.Handle(e.app, "hook.deliver", func(ctx context.Context, _ string, c deliverHook) (bus.Reply, error) {
 		return bus.Reply{}, e.call(ctx, c.Endpoint)
@@ -319,7 +323,7 @@ func TestMistakesInReceiverAreNamed(t *testing.T) {
 	pool := pgtest.New(t)
 	app, log := apptest.NewLogged(t, pool)
 	other := apptest.New(t, pool, func(*daybook.App) {})
-	apptest.WantError(t, commands.HandleCalls(other.Bus(), reactor), "bus.Receiver takes a", "pass a function of")
+	apptest.WantError(t, dispatch.HandleCalls(other.Bus(), reactor), "bus.Receiver takes a", "pass a function of")
 
 	handleWith[deliverHook](app, "hook.deliver", func(context.Context) error { return nil }, bus.WithoutKey(),
 		bus.Receiver(func(_ string, c deliverHook) string { panic(c.Endpoint) }))

@@ -11,11 +11,12 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -167,7 +168,8 @@ func TestRetryNowRepeatsNoSuccess(t *testing.T) {
 	define := func(name string, do saga.Command[signup]) saga.Definition {
 		return saga.Define(processOf(name, saga.Step[signup]{Name: "book", Do: do, Pivot: true, Retry: saga.Retry{Attempts: 9, Base: time.Minute, Cap: time.Minute}}))
 	}
-	stopped := daybook.Config{Commands: commands.Config{RetryClock: func() time.Time { return pastStart }, ExactRetryClock: true}}
+	var stopped daybook.Config
+	inner.Of(&stopped).Commands = dispatch.Tuning{RetryClock: func() time.Time { return pastStart }, ExactRetryClock: true}
 	app := startSignupWith(t, stopped, define("call", callOf(provider("call"))), func(app *daybook.App) {
 		orders := daybook.Aggregate(app, apptest.OrderType)
 		handleWith[keyed](app, "keyed", func(ctx context.Context) error {

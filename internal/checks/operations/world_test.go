@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -131,7 +132,7 @@ func (w *world) config() daybook.Config {
 	cfg.Projections.Attempts = 1
 	cfg.Projections.OnFailure = w.release.onFailure
 	cfg.Commands.Attempts = 100 // also lifts the time limit of retries
-	cfg.Commands.RetryClock = time.Now
+	inner.Of(&cfg).Commands.RetryClock = time.Now
 	cfg.Relay.CleanEvery = time.Hour // the feature cleanup decides when
 	cfg.Relay.Retention = 365 * day
 	cfg.Sagas.Attempts = 1

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -120,7 +121,7 @@ func TestQueuedCommandsSeparateTenants(t *testing.T) {
 			_, err = a.Queue().Operation(t.Context(), "acme/s", first.ID)
 			wantIs(t, err, eventstore.ErrNoTenant)
 		}
-		if op := a.await(t, globex, commands.OperationID("s", "k")); op.State != bus.OperationDone {
+		if op := a.await(t, globex, keydetail.OperationID("s", "k")); op.State != bus.OperationDone {
 			t.Errorf("got %+v by OperationID, want done", op)
 		}
 	})

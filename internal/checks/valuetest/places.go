@@ -17,10 +17,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/snapshot"
@@ -62,7 +62,7 @@ type Fixture struct {
 	t     *testing.T
 	pool  *pgxpool.Pool
 	bus   *bus.Bus
-	queue *commands.Queue
+	queue *dispatch.Queue
 	views map[string]string
 
 	mu     sync.Mutex
@@ -80,9 +80,9 @@ func NewFixture(t *testing.T) *Fixture {
 		defer f.mu.Unlock()
 		return bus.Reply{Result: f.result}, nil
 	})
-	f.queue, err = commands.NewQueue(f.pool, commands.QueueConfig{Wake: store.Wake})
+	f.queue, err = dispatch.NewQueue(f.pool, dispatch.QueueConfig{Wake: store.Wake})
 	f.must(err)
-	dispatcher, err := commands.NewDispatcher(f.pool, commands.Local(store.Outbox()), f.bus, commands.Config{})
+	dispatcher, err := dispatch.NewDispatcher(f.pool, dispatch.Local(store.Outbox()), f.bus, dispatch.Config{})
 	f.must(err)
 	livetest.Start(t, dispatcher.Run)
 	return f
