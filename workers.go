@@ -15,11 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
-	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 type component interface {
@@ -33,7 +33,7 @@ type workers struct {
 	components []component
 	// These are set for every role, because WaitIdle and package daybooktest query them. Each is nil if nothing is
 	// registered for it.
-	schedules  *schedule.Runner
+	schedules  *scheduler.Runner
 	sagas      *saga.Manager
 	dispatcher *dispatch.Dispatcher
 }
@@ -89,7 +89,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		add(Messaging, w.Inboxes[name], nil)
 	}
 	if len(w.Jobs) > 0 {
-		runner, err := schedule.NewRunner(a.pool, cfg.Schedules, w.Jobs...)
+		runner, err := scheduler.NewRunner(a.pool, scheduler.Config{Config: cfg.Schedules, Refresh: inner.Of(&cfg).ScheduleRefresh}, w.Jobs...)
 		add(Sagas, runner, err)
 		all.schedules = runner
 	}

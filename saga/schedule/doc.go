@@ -1,6 +1,4 @@
-// Package schedule runs cron jobs across any number of processes, coordinated through PostgreSQL.
-//
-// # With App
+// Package schedule declares cron jobs, which run across any number of processes, coordinated through PostgreSQL.
 //
 // Register jobs before the App starts. Every process with the Sagas role runs them.
 //
@@ -20,16 +18,6 @@
 //
 // A [Job] has a cron expression and a time zone. Each scheduled time is a slot. The execution of a slot is a
 // [Firing], which consists of one or more attempts. A job with tenants has a separate schedule for each tenant.
-//
-// # Without App
-//
-// Migrate the store, and then run a [Runner] in every process:
-//
-//	runner, err := schedule.NewRunner(pool, schedule.Config{}, nightlyReport)
-//	if err != nil {
-//		return err
-//	}
-//	return runner.Run(ctx)
 //
 // # Guarantees
 //

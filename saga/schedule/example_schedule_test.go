@@ -11,12 +11,13 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // withRunner runs r until f returns.
-func withRunner(ctx context.Context, r *schedule.Runner, f func() error) error {
+func withRunner(ctx context.Context, r *scheduler.Runner, f func() error) error {
 	running, stop := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- r.Run(running) }()
@@ -60,9 +61,9 @@ func Example_withoutApp() {
 		var now atomic.Pointer[time.Time] // a fake clock; production code leaves Config.Clock unset
 		setClock := func(until time.Time) { now.Store(&until) }
 		setClock(time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC))
-		cfg := schedule.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
+		cfg := scheduler.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
 
-		runner, err := schedule.NewRunner(pool, cfg, nightlyReport)
+		runner, err := scheduler.NewRunner(pool, cfg, nightlyReport)
 		if err != nil {
 			return err
 		}
@@ -126,8 +127,8 @@ func ExampleFiring_Save() {
 		tick := func(d time.Duration) { later := now.Load().Add(d); now.Store(&later) }
 		start := time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC)
 		now.Store(&start)
-		cfg := schedule.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
-		runner, err := schedule.NewRunner(pool, cfg, letters)
+		cfg := scheduler.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
+		runner, err := scheduler.NewRunner(pool, cfg, letters)
 		if err != nil {
 			return err
 		}

@@ -39,11 +39,11 @@ type Record struct {
 type Option func(*readOptions)
 
 type readOptions struct {
-	schema string
-	tenant *string
-	limit  int
-	from   key
-	before *time.Time
+	schema              string
+	tenant              *string
+	limit               int
+	fromJob, fromTenant string
+	before              *time.Time
 }
 
 // InSchema names the PostgreSQL schema of the store. Default "daybook".
@@ -56,7 +56,9 @@ func OfTenant(tenant string) Option { return func(r *readOptions) { r.tenant = &
 func AtMost(n int) Option { return func(r *readOptions) { r.limit = n } }
 
 // From makes [List] start at the schedule of job and tenant, or at the next one. Use it for paging.
-func From(job, tenant string) Option { return func(r *readOptions) { r.from = key{job, tenant} } }
+func From(job, tenant string) Option {
+	return func(r *readOptions) { r.fromJob, r.fromTenant = job, tenant }
+}
 
 // Before makes [History] return only earlier slots. Use it with [OfTenant] for paging.
 func Before(slot time.Time) Option { return func(r *readOptions) { r.before = &slot } }
@@ -112,7 +114,7 @@ type Schedule struct {
 // List returns the store's schedules, ordered by job and tenant.
 func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
 	o := applyOptions(options)
-	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, jobtimer.OrphanAfter, o.from.job, o.from.tenant)
+	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, jobtimer.OrphanAfter, o.fromJob, o.fromTenant)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
 	}
@@ -138,7 +140,7 @@ SELECT tenant, slot, state, attempt, failures, error, owner, started_at, ended_a
 	listSQL = `
 SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, coalesce(s.held_slot, s.next_slot),
        CASE WHEN ` + pausedSQL + ` THEN '0' ELSE greatest(extract(epoch FROM clock_timestamp() - s.next_slot), 0) * interval '1 second' END,
-       s.last_slot, ` + seenAtSQL + `, ` + seenAtSQL + ` < clock_timestamp() - $3::interval, s.held_slot IS NOT NULL,
+       s.last_slot, ` + jobtimer.SeenSQL("{schema}.schedules") + `, ` + jobtimer.SeenSQL("{schema}.schedules") + ` < clock_timestamp() - $3::interval, s.held_slot IS NOT NULL,
        (SELECT count(*) FROM {schema}.schedule_firings f WHERE f.job = s.job AND f.tenant = s.tenant AND f.ended_at IS NULL)::int
   FROM {schema}.schedules s WHERE ($1::text IS NULL OR s.tenant = $1) AND (s.job, s.tenant) >= ($4::text, $5::text)
  ORDER BY s.job, s.tenant LIMIT $2::int`
@@ -202,7 +204,7 @@ func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 
 var summarySQL = `
 WITH looked AS (
-  SELECT s.job, s.tenant, ` + seenAtSQL + ` AS seen_at, ` + seenAtSQL + ` < now.now - $3::interval AS orphaned, o.begun,
+  SELECT s.job, s.tenant, ` + jobtimer.SeenSQL("{schema}.schedules") + ` AS seen_at, ` + jobtimer.SeenSQL("{schema}.schedules") + ` < now.now - $3::interval AS orphaned, o.begun,
          now.now - least(s.next_slot, o.waits) > $4::interval AND NOT ` + pausedSQL + ` AS is_late,
          greatest(extract(epoch FROM now.now - least(s.next_slot, o.waits)), 0) * interval '1 second' AS late,
          coalesce(e.state = 'failed', false) AND NOT ` + pausedSQL + ` AS has_failed, e.slot, e.error

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -43,6 +44,8 @@ type Program struct {
 // Tuning holds the settings of an App that only tests change.
 type Tuning struct {
 	Commands dispatch.Tuning
+	// ScheduleRefresh is scheduler.Config.Refresh.
+	ScheduleRefresh time.Duration
 }
 
 // Aggregate is a registered aggregate type.

@@ -139,7 +139,7 @@ func (w *world) config() daybook.Config {
 	cfg.Sagas.Timeout = w.release.sagaTimeout
 	cfg.Sagas.Poll = poll
 	cfg.Schedules.Poll = poll
-	cfg.Schedules.Refresh = 2 * poll
+	inner.Of(&cfg).ScheduleRefresh = 2 * poll
 	return cfg
 }
 

@@ -19,8 +19,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -60,8 +62,9 @@ func newSagasFixture(t *testing.T, keyset string, register func(*sagasFixture)) 
 	f := &sagasFixture{pool: newDatabase(t), calls: map[string][]string{}}
 	cfg := daybook.Config{
 		Tenants: true, Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
-		Sagas: saga.Config{Poll: poll, LocalBudget: time.Second}, Schedules: schedule.Config{Poll: poll, Refresh: 5 * poll},
+		Sagas: saga.Config{Poll: poll, LocalBudget: time.Second}, Schedules: schedule.Config{Poll: poll},
 	}
+	inner.Of(&cfg).ScheduleRefresh = 5 * poll
 	if keyset != "" {
 		cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
 	}
@@ -389,7 +392,7 @@ func TestSchedulesFollowTenants(t *testing.T) {
 		t.Errorf("a tenant of another store has %d rows", n)
 	}
 
-	runner, err := schedule.NewRunner(newDatabase(t), schedule.Config{}, schedule.Job{
+	runner, err := scheduler.NewRunner(newDatabase(t), scheduler.Config{}, schedule.Job{
 		Name: "each", Cron: "* * * * *", Missed: schedule.Once, EveryTenant: true, Run: func(context.Context, schedule.Firing) error { return nil },
 	})
 	livetest.Check(t, err)

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -12,10 +12,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/timers"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // deploy registers the jobs as a starting process does, and runs nothing.
-func (w *fixture) deploy(jobs ...Job) *Runner {
+func (w *fixture) deploy(jobs ...schedule.Job) *Runner {
 	w.t.Helper()
 	r := w.runner(w.config(), jobs...)
 	r.workPool.Store(w.pool)
@@ -31,32 +32,32 @@ func TestChangedDefinitionLosesNoDueSlot(t *testing.T) {
 	// Each job starts as "daily at 01:00, Missed: All". The deployments are at the hours 36 and 60, and work resumes at 84.
 	cases := []struct {
 		name          string
-		second, third Job
+		second, third schedule.Job
 		want          string // the hours of the slots, in the order in which they ran; missed ones come first
 	}{
-		{"down", Job{Cron: two, Missed: All}, Job{Cron: two, Missed: All}, "1 25 50 74"},
-		{"paused", Job{Cron: two, Missed: All}, Job{Cron: two, Missed: All}, "1 25 50 74"},
-		{"withdrawn", Job{Cron: two, Missed: All}, Job{Cron: three, Missed: All}, "1 25 50 75"},
-		{"twice", Job{Cron: two, Missed: All}, Job{Cron: three, Missed: All}, "1 25 50 75"},
-		{"back", Job{Cron: two, Missed: All}, Job{Cron: one, Missed: All}, "1 25 50 73"},
-		{"rare", Job{Cron: "0 0 1 6 *", Missed: All}, Job{Cron: two, Missed: All}, "1 25 74"},
-		{"zone", Job{Cron: one, Missed: All}, Job{Cron: one, Zone: "America/New_York", Missed: All}, "1 25 49 78"},
-		{"once", Job{Cron: two, Missed: Once}, Job{Cron: "0 0 1 6 *", Missed: Once}, "1:missed 25:missed 50"},
-		{"late", Job{Cron: two, Missed: Once}, Job{Cron: two, Missed: All, TooLate: 70 * time.Hour}, "1:missed 25 50 74"},
-		{"tenants", Job{Cron: two, Missed: Once, Tenants: tenants}, Job{Cron: two, Missed: All, Tenants: tenants}, "a1 a25 a50 a74 b1 b25 b50 b74"},
+		{"down", schedule.Job{Cron: two, Missed: schedule.All}, schedule.Job{Cron: two, Missed: schedule.All}, "1 25 50 74"},
+		{"paused", schedule.Job{Cron: two, Missed: schedule.All}, schedule.Job{Cron: two, Missed: schedule.All}, "1 25 50 74"},
+		{"withdrawn", schedule.Job{Cron: two, Missed: schedule.All}, schedule.Job{Cron: three, Missed: schedule.All}, "1 25 50 75"},
+		{"twice", schedule.Job{Cron: two, Missed: schedule.All}, schedule.Job{Cron: three, Missed: schedule.All}, "1 25 50 75"},
+		{"back", schedule.Job{Cron: two, Missed: schedule.All}, schedule.Job{Cron: one, Missed: schedule.All}, "1 25 50 73"},
+		{"rare", schedule.Job{Cron: "0 0 1 6 *", Missed: schedule.All}, schedule.Job{Cron: two, Missed: schedule.All}, "1 25 74"},
+		{"zone", schedule.Job{Cron: one, Missed: schedule.All}, schedule.Job{Cron: one, Zone: "America/New_York", Missed: schedule.All}, "1 25 49 78"},
+		{"once", schedule.Job{Cron: two, Missed: schedule.Once}, schedule.Job{Cron: "0 0 1 6 *", Missed: schedule.Once}, "1:missed 25:missed 50"},
+		{"late", schedule.Job{Cron: two, Missed: schedule.Once}, schedule.Job{Cron: two, Missed: schedule.All, TooLate: 70 * time.Hour}, "1:missed 25 50 74"},
+		{"tenants", schedule.Job{Cron: two, Missed: schedule.Once, Tenants: tenants}, schedule.Job{Cron: two, Missed: schedule.All, Tenants: tenants}, "a1 a25 a50 a74 b1 b25 b50 b74"},
 	}
 	w.exec(`CREATE TABLE ran (nth serial, job text, tenant text, slot timestamptz)`)
-	run := func(ctx context.Context, f Firing) error {
+	run := func(ctx context.Context, f schedule.Firing) error {
 		_, err := w.pool.Exec(ctx, `INSERT INTO ran (job, tenant, slot) VALUES ($1, $2, $3)`, f.Job, f.Tenant, f.Slot)
 		return err
 	}
-	var releases [3][]Job
+	var releases [3][]schedule.Job
 	for _, c := range cases {
-		first := Job{Cron: one, Missed: All, Tenants: c.second.Tenants}
+		first := schedule.Job{Cron: one, Missed: schedule.All, Tenants: c.second.Tenants}
 		if c.name == "withdrawn" {
-			first.Overlap = Allow
+			first.Overlap = schedule.Allow
 		}
-		for i, j := range []Job{first, c.second, c.third} {
+		for i, j := range []schedule.Job{first, c.second, c.third} {
 			j.Name = c.name
 			j.Run = run
 			releases[i] = append(releases[i], j)
@@ -106,7 +107,7 @@ func TestChangedDefinitionReachesTenantsThatAreListedLater(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var listed atomic.Pointer[[]string]
-	job := Job{Name: "bill", Cron: "0 1 * * *", Missed: Once, Run: (&callLog{}).run, Tenants: func(context.Context) ([]string, error) {
+	job := schedule.Job{Name: "bill", Cron: "0 1 * * *", Missed: schedule.Once, Run: (&callLog{}).run, Tenants: func(context.Context) ([]string, error) {
 		if list := listed.Load(); list != nil {
 			return *list, nil
 		}

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // Runner runs the firings of its jobs. It also creates the due firings of all jobs in the store, including those that
@@ -72,7 +73,7 @@ func (w *worker) hasTenant(tenant string) bool {
 //
 // pool must connect to the store's database. All running components created from it share one bounded set of
 // connections, opened with its settings. The runner holds no connection while a job runs.
-func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
+func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...schedule.Job) (*Runner, error) {
 	errs := []error{cfg.validate()}
 	if pool == nil {
 		errs = append(errs, errors.New("schedule: pool is nil: pass the pool of the store's database"))
@@ -80,7 +81,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	cfg = cfg.withDefaults()
 	r := &Runner{pool: pool, cfg: cfg, owner: service.OwnerName(), byName: map[string]*worker{}, calendars: map[[2]string]calendar{}}
 	for _, j := range jobs {
-		checked, err := j.check()
+		checked, err := checkJob(j)
 		errs = append(errs, err)
 		if r.byName[j.Name] != nil {
 			errs = append(errs, fmt.Errorf("schedule: job %q: Name: is used by another job: give each job a unique name", j.Name))
@@ -218,7 +219,7 @@ func (r *Runner) cachedCalendar(expression, zone string) (calendar, error) {
 
 // Health reports the health of the runner, with one part per job. It does not access the database. The runner is not
 // ready while it is stopped or waits for the database. If a job ignores cancellation, its part and the whole have the
-// state "stuck", but the runner stays ready because other jobs continue. Use [List] to find overdue slots.
+// state "stuck", but the runner stays ready because other jobs continue. Use [schedule.List] to find overdue slots.
 func (r *Runner) Health(ctx context.Context) eventstore.Health {
 	h := r.ticks.Health(ctx)
 	h.Component, h.Parts = "schedules", nil

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -8,16 +8,18 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 func TestJobErrorIsNoOutage(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	var jobs []Job
+	var jobs []schedule.Job
 	for name, err := range map[string]error{
 		"eof": io.EOF, "net": &net.DNSError{Err: "no such host"}, "canceled": context.Canceled, "other": &pgconn.PgError{Code: "57P01"},
 	} {
-		jobs = append(jobs, Job{Name: name, Cron: "* * * * *", Missed: Once, Attempts: 1, Run: func(context.Context, Firing) error { return err }})
+		jobs = append(jobs, schedule.Job{Name: name, Cron: "* * * * *", Missed: schedule.Once, Attempts: 1, Run: func(context.Context, schedule.Firing) error { return err }})
 	}
 	w.start(w.runner(w.config(), jobs...))
 	w.waitForSchedules(len(jobs))

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
@@ -23,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // The stored states of a firing. SQL also sets "retrying" and "replaced".
@@ -68,7 +70,9 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 		e.watchOwnership(jobCtx, cancel)
 	}()
 	call := w.window.Start(time.Now())
-	jobErr := e.callJob(tenancy.AsWorker(jobCtx, t.Tenant), Firing{w.Name, tenant, slot, attempt, e})
+	firing := schedule.Firing{Job: w.Name, Tenant: tenant, Slot: slot, Attempt: attempt}
+	*inner.Of(&firing) = e
+	jobErr := e.callJob(tenancy.AsWorker(jobCtx, t.Tenant), firing)
 	w.window.Finish(call, time.Now(), jobErr != nil)
 	cause := context.Cause(jobCtx)
 	e.expired = timeoutCtx.Err() != nil
@@ -79,7 +83,7 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 	writeCtx, cancelWrite := conns.Latency.WithTimeout(context.WithoutCancel(ctx), r.cfg.Lease/2)
 	defer cancelWrite()
 	switch {
-	case errors.Is(cause, ErrLost):
+	case errors.Is(cause, schedule.ErrLost):
 		err = e.startReplacement(writeCtx)
 	case jobErr == nil:
 		e.countAttempt(nil)
@@ -222,14 +226,14 @@ func (e *execution) watchOwnership(ctx context.Context, cancel context.CancelCau
 		var owned bool
 		err := e.runner.workPool.Load().QueryRow(ctx, e.runner.sql(isOwnedSQL), e.key.job, e.key.tenant, e.slot, e.timer.Token).Scan(&owned)
 		if err == nil && !owned {
-			cancel(ErrLost)
+			cancel(schedule.ErrLost)
 			return
 		}
 	}
 }
 
 // callJob calls Job.Run in a trace span, and converts a panic into an error.
-func (e *execution) callJob(ctx context.Context, f Firing) (err error) {
+func (e *execution) callJob(ctx context.Context, f schedule.Firing) (err error) {
 	ctx, span := instrument.From(ctx).StartJob(ctx, f.Job, f.Attempt)
 	defer span.End(&err)
 	defer func() {

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -10,11 +10,12 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // everySecondJob returns a job that inserts one row per slot, in the transaction of Finish.
-func everySecondJob(pool *pgxpool.Pool) Job {
-	return Job{Name: "secondly", Cron: "* * * * * *", Missed: All, Attempts: 20, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(ctx context.Context, f Firing) error {
+func everySecondJob(pool *pgxpool.Pool) schedule.Job {
+	return schedule.Job{Name: "secondly", Cron: "* * * * * *", Missed: schedule.All, Attempts: 20, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(ctx context.Context, f schedule.Firing) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, `INSERT INTO effects (slot) VALUES ($1)`, f.Slot); err != nil {
 				return err

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // act applies an operator's request, and returns its result or its error as text.
@@ -47,11 +48,11 @@ func TestPauseOutlastsDeploymentsAndResumeAppliesMissed(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var calls callLog
-	jobs := []Job{
-		{Name: "once", Cron: "* * * * *", Missed: Once, Run: calls.run},
-		{Name: "all", Cron: "* * * * *", Missed: All, Run: calls.run},
-		{Name: "skip", Cron: "* * * * *", Missed: Skip, TooLate: time.Second, Run: calls.run},
-		{Name: "changed", Cron: "0 0 1 6 *", Missed: Once, Run: calls.run},
+	jobs := []schedule.Job{
+		{Name: "once", Cron: "* * * * *", Missed: schedule.Once, Run: calls.run},
+		{Name: "all", Cron: "* * * * *", Missed: schedule.All, Run: calls.run},
+		{Name: "skip", Cron: "* * * * *", Missed: schedule.Skip, TooLate: time.Second, Run: calls.run},
+		{Name: "changed", Cron: "0 0 1 6 *", Missed: schedule.Once, Run: calls.run},
 	}
 	stop := w.start(w.runner(w.config(), jobs...))
 	w.waitForSchedules(len(jobs))
@@ -62,14 +63,14 @@ func TestPauseOutlastsDeploymentsAndResumeAppliesMissed(t *testing.T) {
 	stop()
 
 	jobs[3].Cron = "*/2 * * * *"
-	w.start(w.runner(w.config(), append(jobs, Job{Name: "other", Cron: "* * * * *", Missed: Once, Run: calls.run})...))
+	w.start(w.runner(w.config(), append(jobs, schedule.Job{Name: "other", Cron: "* * * * *", Missed: schedule.Once, Run: calls.run})...))
 	w.waitForSchedules(len(jobs) + 1)
 	w.clock.set(at(150 * time.Second))
 	w.waitUntilIdle()
 	if got := calls.text(); got != "other@120#1" {
 		t.Errorf("got calls %q, want only that of the job that is not paused", got)
 	}
-	list, err := List(t.Context(), w.pool)
+	list, err := schedule.List(t.Context(), w.pool)
 	livetest.Check(t, err)
 	if s := list[0]; !s.Paused || !s.Next.Equal(at(time.Minute)) {
 		t.Errorf("got %+v, want a paused schedule with its next slot", s)
@@ -94,10 +95,10 @@ func TestPauseOfAJobCoversWaitingRunsAndLaterTenants(t *testing.T) {
 	var tenants atomic.Pointer[[]string]
 	tenants.Store(&[]string{"a", "b"})
 	release := make(chan struct{})
-	w.start(w.runner(w.config(), Job{
-		Name: "mail", Cron: "* * * * *", Missed: Once, Workers: 1,
+	w.start(w.runner(w.config(), schedule.Job{
+		Name: "mail", Cron: "* * * * *", Missed: schedule.Once, Workers: 1,
 		Tenants: func(context.Context) ([]string, error) { return *tenants.Load(), nil },
-		Run: func(ctx context.Context, f Firing) error {
+		Run: func(ctx context.Context, f schedule.Firing) error {
 			calls.record(f)
 			select {
 			case <-release:
@@ -159,9 +160,9 @@ func TestRequestedRunsObeyOverlap(t *testing.T) {
 	w := newFixture(t)
 	var calls callLog
 	release := make(chan struct{})
-	var jobs []Job
-	for _, overlap := range []Overlap{Forbid, Allow, Replace} {
-		jobs = append(jobs, Job{Name: string(overlap), Cron: "* * * * *", Missed: Once, Overlap: overlap, TooLate: 10 * time.Second, Run: func(ctx context.Context, f Firing) error {
+	var jobs []schedule.Job
+	for _, overlap := range []schedule.Overlap{schedule.Forbid, schedule.Allow, schedule.Replace} {
+		jobs = append(jobs, schedule.Job{Name: string(overlap), Cron: "* * * * *", Missed: schedule.Once, Overlap: overlap, TooLate: 10 * time.Second, Run: func(ctx context.Context, f schedule.Firing) error {
 			calls.record(f)
 			select {
 			case <-release:
@@ -207,7 +208,7 @@ VALUES ('report', '', '2026-03-01 02:00Z', 'failed', NULL, '2026-03-01 02:01Z'),
 		{"its repetition succeeded", "state = 'done'", 0},
 	} {
 		livetest.Exec(t, w.pool, "UPDATE daybook.schedule_firings SET "+c.change+" WHERE state = 'failed'")
-		if s, err := Summarize(t.Context(), w.pool); err != nil || s.Failed != c.failed {
+		if s, err := schedule.Summarize(t.Context(), w.pool); err != nil || s.Failed != c.failed {
 			t.Errorf("%s: got %d failed schedules and error %v, want %d", c.name, s.Failed, err, c.failed)
 		}
 	}
@@ -216,23 +217,23 @@ VALUES ('report', '', '2026-03-01 02:00Z', 'failed', NULL, '2026-03-01 02:01Z'),
 func TestEachRunIsCountedOnce(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	job := func(name string, run func(context.Context, Firing) error) Job {
-		return Job{Name: name, Cron: "* * * * *", Missed: Once, Attempts: 2, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: run}
+	job := func(name string, run func(context.Context, schedule.Firing) error) schedule.Job {
+		return schedule.Job{Name: name, Cron: "* * * * *", Missed: schedule.Once, Attempts: 2, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: run}
 	}
-	jobs := []Job{
-		job("slow", func(ctx context.Context, _ Firing) error {
+	jobs := []schedule.Job{
+		job("slow", func(ctx context.Context, _ schedule.Firing) error {
 			<-ctx.Done()
 			return ctx.Err()
 		}),
-		job("skipped", func(context.Context, Firing) error { return nil }),
-		job("broken", func(context.Context, Firing) error { return errors.New("broken") }),
-		job("flaky", func(_ context.Context, f Firing) error {
+		job("skipped", func(context.Context, schedule.Firing) error { return nil }),
+		job("broken", func(context.Context, schedule.Firing) error { return errors.New("broken") }),
+		job("flaky", func(_ context.Context, f schedule.Firing) error {
 			if f.Attempt == 1 {
 				return errors.New("not yet")
 			}
 			return nil
 		}),
-		job("finishing", func(ctx context.Context, f Firing) error {
+		job("finishing", func(ctx context.Context, f schedule.Firing) error {
 			return pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return f.Finish(ctx, tx) })
 		}),
 	}

@@ -1,10 +1,12 @@
-package schedule
+package scheduler
 
 import (
 	"context"
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 func TestIdleSchedulesAreNotRewritten(t *testing.T) {
@@ -16,8 +18,8 @@ func TestIdleSchedulesAreNotRewritten(t *testing.T) {
 	}
 	cfg := w.config()
 	cfg.Clock = nil
-	r := w.runner(cfg, Job{
-		Name: "bill", Cron: "0 0 * * *", Missed: Once, Run: new(callLog).run, Tenants: func(context.Context) ([]string, error) { return tenants, nil },
+	r := w.runner(cfg, schedule.Job{
+		Name: "bill", Cron: "0 0 * * *", Missed: schedule.Once, Run: new(callLog).run, Tenants: func(context.Context) ([]string, error) { return tenants, nil },
 	})
 	// refresh ages all rows, and returns how many of them a refresh then writes, and the tenants that are orphaned.
 	refresh := func(age time.Duration) (written int, orphaned []string) {
@@ -26,7 +28,7 @@ func TestIdleSchedulesAreNotRewritten(t *testing.T) {
 		if err := r.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		list, err := List(t.Context(), w.pool)
+		list, err := schedule.List(t.Context(), w.pool)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 func TestOutageBeyondTheLeaseUsesNoAttempt(t *testing.T) {
@@ -27,7 +28,7 @@ CREATE TRIGGER too_late BEFORE UPDATE ON daybook.timers FOR EACH ROW
   WHEN (OLD.queue = 'schedule:job' AND NEW.token = OLD.token AND NEW.visible_at > OLD.visible_at) EXECUTE FUNCTION too_late()`)
 	var filled atomic.Bool
 	saved := make(chan error, 1)
-	r := w.runner(w.config(), Job{Name: "job", Cron: "* * * * *", Missed: Once, Attempts: 1, Run: func(ctx context.Context, f Firing) error {
+	r := w.runner(w.config(), schedule.Job{Name: "job", Cron: "* * * * *", Missed: schedule.Once, Attempts: 1, Run: func(ctx context.Context, f schedule.Firing) error {
 		if filled.Swap(true) {
 			return nil
 		}

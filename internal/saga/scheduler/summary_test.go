@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -11,10 +11,11 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // text formats a Trouble for comparison.
-func (t Trouble) text() string {
+func troubleText(t schedule.Trouble) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s late %t", jobtimer.Title(t.Job, t.Tenant), t.Late > 0)
 	if t.Open {
@@ -29,9 +30,9 @@ func (t Trouble) text() string {
 	return b.String()
 }
 
-func summary(t *testing.T, db DB, options ...Option) Summary {
+func summary(t *testing.T, db schedule.DB, options ...schedule.Option) schedule.Summary {
 	t.Helper()
-	s, err := Summarize(t.Context(), db, options...)
+	s, err := schedule.Summarize(t.Context(), db, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,9 +76,9 @@ func TestSummarize(t *testing.T) {
 		"gone late true orphaned", "long late true open", "due late true failed 2026-01-03T02:30:00Z: no", "waits late true",
 		"broke of ann late false open failed 2026-01-03T02:30:00Z: the disk is full", "missed late false failed 2026-01-03T02:30:00Z: no",
 	}
-	texts := func(s Summary) (all []string) {
+	texts := func(s schedule.Summary) (all []string) {
 		for _, t := range s.Troubled {
-			all = append(all, t.text())
+			all = append(all, troubleText(t))
 		}
 		return all
 	}
@@ -91,15 +92,15 @@ func TestSummarize(t *testing.T) {
 	if seen := s.Troubled[0].Seen; time.Since(seen) < 5*time.Minute || time.Since(seen) > time.Hour {
 		t.Errorf("got Seen %v ago, want about six minutes", time.Since(seen))
 	}
-	s = summary(t, w.pool, AtMost(2))
+	s = summary(t, w.pool, schedule.AtMost(2))
 	if s.Schedules != 10 || s.Late != 4 || s.Failed != 3 || s.More != 4 || !slices.Equal(texts(s), want[:2]) {
 		t.Errorf("AtMost(2): got %d schedules, %d late, %d failed, %d more: %q", s.Schedules, s.Late, s.Failed, s.More, texts(s))
 	}
-	s = summary(t, w.pool, OfTenant("ann"))
+	s = summary(t, w.pool, schedule.OfTenant("ann"))
 	if s.Schedules != 1 || s.Late != 0 || s.Failed != 1 || !slices.Equal(texts(s), want[4:5]) {
 		t.Errorf("OfTenant: got %+v, want one failed schedule", s)
 	}
-	if _, err := Summarize(t.Context(), w.pool, InSchema("elsewhere")); err == nil || !strings.HasPrefix(err.Error(), "schedule: summary: ") {
+	if _, err := schedule.Summarize(t.Context(), w.pool, schedule.InSchema("elsewhere")); err == nil || !strings.HasPrefix(err.Error(), "schedule: summary: ") {
 		t.Errorf("missing schema: got %v, want a summary error", err)
 	}
 }
@@ -108,8 +109,8 @@ func TestSummarize(t *testing.T) {
 func TestSummarizeReportsFailedJob(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	job := func(name string, err error) Job {
-		return Job{Name: name, Cron: "* * * * * *", Zone: "UTC", Missed: Once, Attempts: 1, Run: func(context.Context, Firing) error { return err }}
+	job := func(name string, err error) schedule.Job {
+		return schedule.Job{Name: name, Cron: "* * * * * *", Zone: "UTC", Missed: schedule.Once, Attempts: 1, Run: func(context.Context, schedule.Firing) error { return err }}
 	}
 	w.start(w.runner(w.config(), job("good", nil), job("bad", errors.New("no"))))
 	w.waitForSchedules(2)

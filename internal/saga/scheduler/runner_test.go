@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // A daily job in Berlin runs for two years, with downtime, under every Missed policy. referenceSlots supplies the
@@ -28,10 +29,10 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 	}
 	slots := referenceSlots([]string{expr}, zone, from, to, time.Minute)[0]
 	none := (&callLog{}).run
-	job := func(name string, missed Missed, tooLate time.Duration) Job {
-		return Job{Name: name, Cron: expr, Zone: zone.String(), Missed: missed, TooLate: tooLate, Overlap: Allow, Run: none}
+	job := func(name string, missed schedule.Missed, tooLate time.Duration) schedule.Job {
+		return schedule.Job{Name: name, Cron: expr, Zone: zone.String(), Missed: missed, TooLate: tooLate, Overlap: schedule.Allow, Run: none}
 	}
-	w.start(w.runner(w.config(), job("once", Once, 0), job("skip", Skip, 0), job("all", All, 0), job("late", All, 30*time.Hour)))
+	w.start(w.runner(w.config(), job("once", schedule.Once, 0), job("skip", schedule.Skip, 0), job("all", schedule.All, 0), job("late", schedule.All, 30*time.Hour)))
 	w.waitForSchedules(4)
 
 	want := map[string][]string{}
@@ -70,7 +71,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 		w.waitUntilIdle()
 	}
 	for name, lines := range want {
-		list, err := History(t.Context(), w.pool, name, AtMost(1000))
+		list, err := schedule.History(t.Context(), w.pool, name, schedule.AtMost(1000))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +92,7 @@ func TestSlotsFireOnceWithSkewedClocks(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	job := Job{Name: "minutely", Cron: "* * * * *", Missed: Once, Run: seen.run}
+	job := schedule.Job{Name: "minutely", Cron: "* * * * *", Missed: schedule.Once, Run: seen.run}
 	w.clock.set(at(30 * time.Second))
 	for _, off := range []time.Duration{-5 * time.Second, 0, 5 * time.Second} {
 		cfg := w.config()
@@ -120,7 +121,7 @@ func TestSlotsFireOnceWithSkewedClocks(t *testing.T) {
 func TestRunnerRestarts(t *testing.T) { // not parallel, because it counts goroutines
 	w := newFixture(t)
 	var seen callLog
-	r := w.runner(w.config(), Job{Name: "secondly", Cron: "* * * * * *", Missed: Once, Run: seen.run})
+	r := w.runner(w.config(), schedule.Job{Name: "secondly", Cron: "* * * * * *", Missed: schedule.Once, Run: seen.run})
 	goroutinesEnd := livetest.Goroutines(t)
 	for range 6 {
 		stop := w.start(r)
@@ -147,10 +148,10 @@ func TestRollingDeploy(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var old, fresh callLog
-	known := Job{Name: "known", Cron: "* * * * *", Missed: Once, Run: old.run}
+	known := schedule.Job{Name: "known", Cron: "* * * * *", Missed: schedule.Once, Run: old.run}
 	w.start(w.runner(w.config(), known))
 	w.waitForSchedules(1)
-	deployed := []Job{{Name: "known", Cron: "* * * * *", Missed: Once, Run: fresh.run}, {Name: "added", Cron: "* * * * *", Missed: Once, Run: fresh.run}}
+	deployed := []schedule.Job{{Name: "known", Cron: "* * * * *", Missed: schedule.Once, Run: fresh.run}, {Name: "added", Cron: "* * * * *", Missed: schedule.Once, Run: fresh.run}}
 	stop := w.start(w.runner(w.config(), deployed...))
 	w.waitForSchedules(2)
 	w.clock.step(61 * time.Second)
@@ -176,12 +177,12 @@ func TestHungJobDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	release := make(chan struct{})
-	hung := Job{Name: "hung", Cron: "* * * * *", Missed: Once, Timeout: 20 * time.Millisecond, Run: func(context.Context, Firing) error {
+	hung := schedule.Job{Name: "hung", Cron: "* * * * *", Missed: schedule.Once, Timeout: 20 * time.Millisecond, Run: func(context.Context, schedule.Firing) error {
 		<-release
 		return nil
 	}}
 	var seen callLog
-	others := Job{Name: "other", Cron: "* * * * *", Missed: Once, Tenants: numberedTenants(100), Run: seen.run}
+	others := schedule.Job{Name: "other", Cron: "* * * * *", Missed: schedule.Once, Tenants: numberedTenants(100), Run: seen.run}
 	cfg := w.config()
 	cfg.beginTimeout = 2 * time.Second
 	r := w.runner(cfg, hung, others)
@@ -223,7 +224,7 @@ func TestFiveRunners(t *testing.T) {
 	w := newFixture(t)
 	var seen callLog
 	for range 5 {
-		w.start(w.runner(w.config(), Job{Name: "one", Cron: "30 2 * * *", Missed: Once, Run: seen.run}, Job{Name: "each", Cron: "H 3 * * *", Missed: Once, Tenants: numberedTenants(50), Run: seen.run}))
+		w.start(w.runner(w.config(), schedule.Job{Name: "one", Cron: "30 2 * * *", Missed: schedule.Once, Run: seen.run}, schedule.Job{Name: "each", Cron: "H 3 * * *", Missed: schedule.Once, Tenants: numberedTenants(50), Run: seen.run}))
 	}
 	w.waitForSchedules(51)
 	w.clock.set(at(2*time.Hour + 30*time.Minute))

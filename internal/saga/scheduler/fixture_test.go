@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // testTimeout bounds every wait. A passing test stays far below it.
@@ -70,7 +71,7 @@ func (w *fixture) config() Config {
 	return Config{Clock: w.clock.time, Poll: 10 * time.Millisecond, Lease: 24 * time.Hour, Refresh: 20 * time.Millisecond}
 }
 
-func (w *fixture) runner(cfg Config, jobs ...Job) *Runner {
+func (w *fixture) runner(cfg Config, jobs ...schedule.Job) *Runner {
 	w.t.Helper()
 	r, err := NewRunner(w.pool, cfg, jobs...)
 	if err != nil {
@@ -104,7 +105,7 @@ func (w *fixture) waitUntilIdle() {
 // slotStates returns a job's slots, oldest first, each as seconds since epoch and its state.
 func (w *fixture) slotStates(job string) string {
 	w.t.Helper()
-	list, err := History(context.Background(), w.pool, job, AtMost(10_000))
+	list, err := schedule.History(context.Background(), w.pool, job, schedule.AtMost(10_000))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -144,7 +145,7 @@ type callLog struct {
 	list []string
 }
 
-func (c *callLog) record(f Firing) {
+func (c *callLog) record(f schedule.Firing) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.list = append(c.list, fmt.Sprintf("%s%s@%g#%d", f.Job, f.Tenant, f.Slot.Sub(epoch).Seconds(), f.Attempt))
@@ -158,7 +159,7 @@ func (c *callLog) all() []string {
 
 func (c *callLog) text() string { return strings.Join(c.all(), " ") }
 
-func (c *callLog) run(_ context.Context, f Firing) error {
+func (c *callLog) run(_ context.Context, f schedule.Firing) error {
 	c.record(f)
 	return nil
 }

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -10,21 +10,22 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // blockingJob runs until end is closed or its context ends.
 type blockingJob struct {
 	callLog
-	began chan Firing
+	began chan schedule.Firing
 	end   chan struct{}
 	ended chan error
 }
 
 func newBlockingJob() *blockingJob {
-	return &blockingJob{began: make(chan Firing, 100), end: make(chan struct{}), ended: make(chan error, 100)}
+	return &blockingJob{began: make(chan schedule.Firing, 100), end: make(chan struct{}), ended: make(chan error, 100)}
 }
 
-func (l *blockingJob) run(ctx context.Context, f Firing) error {
+func (l *blockingJob) run(ctx context.Context, f schedule.Firing) error {
 	l.record(f)
 	l.began <- f
 	select {
@@ -40,14 +41,14 @@ func (l *blockingJob) run(ctx context.Context, f Firing) error {
 func TestOverlapForbid(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for missed, want := range map[Missed]string{
-		Once: "60:done 120:missed 180:missed 240:done",
-		Skip: "60:done 120:missed 180:missed 240:done",
-		All:  "60:done 120:done 180:done 240:done",
+	for missed, want := range map[schedule.Missed]string{
+		schedule.Once: "60:done 120:missed 180:missed 240:done",
+		schedule.Skip: "60:done 120:missed 180:missed 240:done",
+		schedule.All:  "60:done 120:done 180:done 240:done",
 	} {
 		w := newFixture(t)
 		l := newBlockingJob()
-		w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: missed, Run: l.run}))
+		w.start(w.runner(w.config(), schedule.Job{Name: "long", Cron: "* * * * *", Missed: missed, Run: l.run}))
 		w.waitForSchedules(1)
 		w.clock.step(60 * time.Second)
 		receive(t, "the first firing starts", l.began)
@@ -72,7 +73,7 @@ func TestOverlapAllow(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	l := newBlockingJob()
-	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: Once, Overlap: Allow, Run: l.run}))
+	w.start(w.runner(w.config(), schedule.Job{Name: "long", Cron: "* * * * *", Missed: schedule.Once, Overlap: schedule.Allow, Run: l.run}))
 	w.waitForSchedules(1)
 	for n := range 3 {
 		w.clock.step(60 * time.Second)
@@ -96,7 +97,7 @@ func TestOverlapReplace(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	l := newBlockingJob()
-	w.start(w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: Once, Overlap: Replace, Run: l.run}))
+	w.start(w.runner(w.config(), schedule.Job{Name: "long", Cron: "* * * * *", Missed: schedule.Once, Overlap: schedule.Replace, Run: l.run}))
 	w.waitForSchedules(1)
 	w.clock.step(60 * time.Second)
 	first := receive(t, "the first firing starts", l.began)
@@ -105,7 +106,7 @@ func TestOverlapReplace(t *testing.T) {
 	}
 	w.clock.step(60 * time.Second)
 	lateErr := receive(t, "the first firing is cancelled", l.ended)
-	if !errors.Is(lateErr, ErrLost) || strings.Count(lateErr.Error(), ErrLost.Error()) != 2 {
+	if !errors.Is(lateErr, schedule.ErrLost) || strings.Count(lateErr.Error(), schedule.ErrLost.Error()) != 2 {
 		t.Errorf("got %v, want ErrLost from both Save and context.Cause", lateErr)
 	}
 	second := receive(t, "the second firing starts without waiting for jobtimer.ReplaceGrace", l.began)
@@ -117,7 +118,7 @@ func TestOverlapReplace(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
-	if err := first.Finish(t.Context(), tx); !errors.Is(err, ErrLost) || !strings.Contains(err.Error(), "long for 2030-01-01T00:01:00Z") {
+	if err := first.Finish(t.Context(), tx); !errors.Is(err, schedule.ErrLost) || !strings.Contains(err.Error(), "long for 2030-01-01T00:01:00Z") {
 		t.Errorf("Finish of the replaced firing: got %v, want ErrLost with job and slot", err)
 	}
 	close(l.end)
@@ -131,8 +132,8 @@ func TestOverlapReplace(t *testing.T) {
 func TestReplaceHungFiring(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	release, began := make(chan struct{}), make(chan Firing, 10)
-	w.start(w.runner(w.config(), Job{Name: "deaf", Cron: "* * * * *", Missed: Once, Overlap: Replace, Run: func(_ context.Context, f Firing) error {
+	release, began := make(chan struct{}), make(chan schedule.Firing, 10)
+	w.start(w.runner(w.config(), schedule.Job{Name: "deaf", Cron: "* * * * *", Missed: schedule.Once, Overlap: schedule.Replace, Run: func(_ context.Context, f schedule.Firing) error {
 		if began <- f; f.Slot == at(time.Minute) {
 			<-release
 		}
@@ -162,7 +163,7 @@ func TestTakeoverWithProgress(t *testing.T) {
 	w.exec(`CREATE TABLE effects (job text, step int)`)
 	frozen := &fakeClock{now: epoch}
 	thaw, done := make(chan struct{}), make(chan error, 2)
-	step := func(ctx context.Context, f Firing, n int) error {
+	step := func(ctx context.Context, f schedule.Firing, n int) error {
 		tx, err := w.pool.Begin(ctx)
 		if err != nil {
 			return err
@@ -176,8 +177,8 @@ func TestTakeoverWithProgress(t *testing.T) {
 		}
 		return tx.Commit(ctx)
 	}
-	work := func(stopAt int) func(context.Context, Firing) error {
-		return func(ctx context.Context, f Firing) error {
+	work := func(stopAt int) func(context.Context, schedule.Firing) error {
+		return func(ctx context.Context, f schedule.Firing) error {
 			ctx = context.WithoutCancel(ctx) // ignore cancellation
 			var n int
 			if saved := f.Progress(); saved != nil {
@@ -206,21 +207,21 @@ func TestTakeoverWithProgress(t *testing.T) {
 	}
 	cfg := w.config()
 	cfg.Lease, cfg.Clock = 30*time.Second, frozen.time
-	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Missed: Once, Run: work(3)}))
+	w.start(w.runner(cfg, schedule.Job{Name: "report", Cron: "* * * * *", Missed: schedule.Once, Run: work(3)}))
 	w.waitForSchedules(1)
 	frozen.step(60 * time.Second)
 	receive(t, "the first process freezes", done)
 	cfg.Clock = w.clock.time
 	w.clock.set(at(85 * time.Second))
 	var second callLog
-	w.start(w.runner(cfg, Job{Name: "report", Cron: "* * * * *", Missed: Once, Run: func(ctx context.Context, f Firing) error {
+	w.start(w.runner(cfg, schedule.Job{Name: "report", Cron: "* * * * *", Missed: schedule.Once, Run: func(ctx context.Context, f schedule.Firing) error {
 		second.record(f)
 		return work(0)(ctx, f)
 	}}))
 	w.clock.set(at(91 * time.Second))
 	w.eventually("the second process finishes", func() bool { return w.slotStates("report") == "60:done" })
 	close(thaw)
-	if err := receive(t, "the first process resumes", done); !errors.Is(err, ErrLost) {
+	if err := receive(t, "the first process resumes", done); !errors.Is(err, schedule.ErrLost) {
 		t.Errorf("first process: got %v, want ErrLost", err)
 	}
 	if got := second.text(); got != "report@60#2" {
@@ -229,7 +230,7 @@ func TestTakeoverWithProgress(t *testing.T) {
 	if got := queryValue[string](w, `SELECT string_agg(step::text, ' ' ORDER BY step) FROM effects`); got != "1 2 3 4 5" {
 		t.Errorf("got effects %s, want steps 1 to 5 once each", got)
 	}
-	list, err := History(t.Context(), w.pool, "report")
+	list, err := schedule.History(t.Context(), w.pool, "report")
 	if err != nil || len(list) != 1 || list[0].Attempts != 2 || list[0].Failures != 1 {
 		t.Errorf("History: got %+v, %v, want 2 attempts and 1 failure", list, err)
 	}

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/timers"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 type newFiring struct {
@@ -259,8 +260,8 @@ const (
 type scheduleRow struct {
 	job, tenant      string
 	expression, zone string
-	missed           Missed
-	overlap          Overlap
+	missed           schedule.Missed
+	overlap          schedule.Overlap
 	tooLate          time.Duration
 	next             time.Time
 	last             *time.Time // the last slot that was started or missed
@@ -292,12 +293,12 @@ func (r scheduleRow) decide(c slotSequence, now time.Time, open bool) (decision,
 	if r.next.After(now) {
 		return d, nil
 	}
-	if open && r.overlap == Forbid {
+	if open && r.overlap == schedule.Forbid {
 		d.blocked, d.recheckAt = true, now.Add(blockedRecheck)
 		return d, nil
 	}
 	for n := 0; !d.next.After(now); n++ {
-		if r.overlap == Forbid && len(d.start) > 0 {
+		if r.overlap == schedule.Forbid && len(d.start) > 0 {
 			break // the next slot must wait for this firing
 		}
 		if n == maxSlotsPerDecision || len(d.start) == maxStartsPerDecision {
@@ -310,7 +311,7 @@ func (r scheduleRow) decide(c slotSequence, now time.Time, open bool) (decision,
 		}
 		d.last, d.next = slot, following
 		switch late := now.Sub(slot); {
-		case r.missed != All && !following.After(now):
+		case r.missed != schedule.All && !following.After(now):
 			d.missed = append(d.missed, missedSlot{slot, "a later slot was due"})
 		case r.isTooLate(late):
 			d.missed = append(d.missed, missedSlot{slot, tooLateReason(late)})
@@ -318,7 +319,7 @@ func (r scheduleRow) decide(c slotSequence, now time.Time, open bool) (decision,
 			d.start = append(d.start, slot)
 		}
 	}
-	d.replace = r.overlap == Replace && open && len(d.start) > 0
+	d.replace = r.overlap == schedule.Replace && open && len(d.start) > 0
 	d.recheckAt = d.next
 	return d, nil
 }
@@ -326,7 +327,7 @@ func (r scheduleRow) decide(c slotSequence, now time.Time, open bool) (decision,
 // isTooLate reports whether a slot that is overdue by the given duration may no longer start.
 func (r scheduleRow) isTooLate(by time.Duration) bool {
 	limit := r.tooLate
-	if limit == 0 && r.missed == Skip {
+	if limit == 0 && r.missed == schedule.Skip {
 		limit = skipGrace
 	}
 	return limit > 0 && by > limit

@@ -1,4 +1,4 @@
-package schedule
+package scheduler
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // A failing firing is retried until it has no attempts left, and later slots still run. A panic counts as a failure.
@@ -17,7 +18,7 @@ func TestFailingJobIsRetried(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	w.start(w.runner(w.config(), Job{Name: "bad", Cron: "* * * * *", Missed: Once, Attempts: 3, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(_ context.Context, f Firing) error {
+	w.start(w.runner(w.config(), schedule.Job{Name: "bad", Cron: "* * * * *", Missed: schedule.Once, Attempts: 3, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Run: func(_ context.Context, f schedule.Firing) error {
 		seen.record(f)
 		switch {
 		case f.Slot == at(time.Minute) && f.Attempt == 2:
@@ -40,7 +41,7 @@ func TestFailingJobIsRetried(t *testing.T) {
 	if got := seen.text(); got != "bad@60#1 bad@60#2 bad@60#3 bad@120#1 bad@120#2 bad@180#1" {
 		t.Errorf("got calls %s, want three, two and one attempts", got)
 	}
-	list, err := History(t.Context(), w.pool, "bad")
+	list, err := schedule.History(t.Context(), w.pool, "bad")
 	if err != nil || len(list) != 3 {
 		t.Fatalf("History: got %+v, %v, want 3 records", list, err)
 	}
@@ -59,14 +60,14 @@ func TestFailingJobIsRetried(t *testing.T) {
 func TestTimeout(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	w.start(w.runner(w.config(), Job{Name: "slow", Cron: "* * * * *", Missed: Once, Attempts: 1, Timeout: 30 * time.Millisecond, Run: func(ctx context.Context, _ Firing) error {
+	w.start(w.runner(w.config(), schedule.Job{Name: "slow", Cron: "* * * * *", Missed: schedule.Once, Attempts: 1, Timeout: 30 * time.Millisecond, Run: func(ctx context.Context, _ schedule.Firing) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}}))
 	w.waitForSchedules(1)
 	w.clock.step(time.Minute)
 	w.waitUntilIdle()
-	list, err := History(t.Context(), w.pool, "slow")
+	list, err := schedule.History(t.Context(), w.pool, "slow")
 	if err != nil || len(list) != 1 || list[0].State != "failed" || !strings.HasPrefix(list[0].Error, "the attempt exceeded its Timeout of 30ms") {
 		t.Errorf("History: got %+v, %v, want one firing that timed out", list, err)
 	}
@@ -77,9 +78,9 @@ func TestShutdown(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newFixture(t)
-	began := make(chan Firing, 2)
+	began := make(chan schedule.Firing, 2)
 	var again atomic.Bool
-	r := w.runner(w.config(), Job{Name: "long", Cron: "* * * * *", Missed: Once, Attempts: 1, Run: func(ctx context.Context, f Firing) error {
+	r := w.runner(w.config(), schedule.Job{Name: "long", Cron: "* * * * *", Missed: schedule.Once, Attempts: 1, Run: func(ctx context.Context, f schedule.Firing) error {
 		began <- f
 		if again.Load() {
 			return nil
@@ -105,7 +106,7 @@ func TestShutdown(t *testing.T) {
 		t.Errorf("got %+v with progress %q, want attempt 2 with the saved progress", f, f.Progress())
 	}
 	w.waitUntilIdle()
-	if list, err := History(t.Context(), w.pool, "long"); err != nil || len(list) != 1 || list[0].State != "done" || list[0].Failures != 0 {
+	if list, err := schedule.History(t.Context(), w.pool, "long"); err != nil || len(list) != 1 || list[0].State != "done" || list[0].Failures != 0 {
 		t.Errorf("History: got %+v, %v, want one firing done without failures", list, err)
 	}
 }
@@ -115,11 +116,11 @@ func TestWaitingFiringBecomesTooLate(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	job := Job{Name: "late", Cron: "0 2 * * *", Missed: Once, TooLate: time.Hour, Run: seen.run}
-	stop := w.start(w.runner(w.config(), job, Job{Name: "other", Cron: "0 2 * * *", Missed: Once, Run: seen.run}))
+	job := schedule.Job{Name: "late", Cron: "0 2 * * *", Missed: schedule.Once, TooLate: time.Hour, Run: seen.run}
+	stop := w.start(w.runner(w.config(), job, schedule.Job{Name: "other", Cron: "0 2 * * *", Missed: schedule.Once, Run: seen.run}))
 	w.waitForSchedules(2)
 	stop()
-	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 2 * * *", Missed: Once, Run: seen.run}))
+	stop = w.start(w.runner(w.config(), schedule.Job{Name: "other", Cron: "0 2 * * *", Missed: schedule.Once, Run: seen.run}))
 	w.exec(`UPDATE daybook.schedules SET seen_at = $1`, at(2*time.Hour))
 	w.clock.set(at(2 * time.Hour))
 	w.eventually("the firing waits for a worker", func() bool { return w.slotStates("late") == "7200:waiting" && w.slotStates("other") == "7200:done" })
@@ -127,7 +128,7 @@ func TestWaitingFiringBecomesTooLate(t *testing.T) {
 	w.clock.set(at(4 * time.Hour))
 	w.start(w.runner(w.config(), job))
 	w.waitUntilIdle()
-	list, err := History(t.Context(), w.pool, "late")
+	list, err := schedule.History(t.Context(), w.pool, "late")
 	if err != nil || len(list) != 1 || list[0].State != "missed" || list[0].Error != "too late to start: overdue by 2h0m0s" || list[0].Attempts != 0 || !list[0].StartedAt.IsZero() {
 		t.Errorf("History: got %+v, %v, want one missed firing", list, err)
 	}
@@ -141,8 +142,8 @@ func TestChangedAndOrphanedJob(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	daily := Job{Name: "report", Cron: "0 2 * * *", Missed: Once, Run: seen.run}
-	stop := w.start(w.runner(w.config(), daily, Job{Name: "other", Cron: "0 0 1 1 *", Missed: Once, Run: seen.run}))
+	daily := schedule.Job{Name: "report", Cron: "0 2 * * *", Missed: schedule.Once, Run: seen.run}
+	stop := w.start(w.runner(w.config(), daily, schedule.Job{Name: "other", Cron: "0 0 1 1 *", Missed: schedule.Once, Run: seen.run}))
 	w.waitForSchedules(2)
 	stop()
 	w.clock.set(at(time.Hour))
@@ -156,13 +157,13 @@ func TestChangedAndOrphanedJob(t *testing.T) {
 	stop()
 	// The job is removed from the code, while a runner for another job keeps handling ticks.
 	w.clock.set(at(3 * time.Hour))
-	stop = w.start(w.runner(w.config(), Job{Name: "other", Cron: "0 0 1 1 *", Missed: Once, Run: seen.run}))
+	stop = w.start(w.runner(w.config(), schedule.Job{Name: "other", Cron: "0 0 1 1 *", Missed: schedule.Once, Run: seen.run}))
 	w.eventually("the orphaned schedule's tick is deleted", func() bool {
 		return !queryValue[bool](w, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue = 'schedules' AND name = 'report/')`)
 	})
 	stop()
 	w.exec(`UPDATE daybook.schedules SET seen_at = clock_timestamp() - interval '6 minutes' WHERE job = 'report'`)
-	list, err := List(t.Context(), w.pool)
+	list, err := schedule.List(t.Context(), w.pool)
 	if err != nil || len(list) != 2 || list[0].Orphaned || !list[1].Orphaned || list[1].Job != "report" || list[1].Cron != "30 * * * *" ||
 		!list[1].Next.Equal(at(150*time.Minute)) || !list[1].Last.Equal(at(90*time.Minute)) || list[1].Open != 0 {
 		t.Errorf("List: got %+v, %v, want report orphaned with its state intact", list, err)
@@ -181,7 +182,7 @@ func TestTenants(t *testing.T) {
 	var seen callLog
 	var list atomic.Pointer[[]string]
 	list.Store(&[]string{"ada", ""})
-	w.start(w.runner(w.config(), Job{Name: "bill", Cron: "0 * * * *", Missed: Once, Run: seen.run, Tenants: func(context.Context) ([]string, error) {
+	w.start(w.runner(w.config(), schedule.Job{Name: "bill", Cron: "0 * * * *", Missed: schedule.Once, Run: seen.run, Tenants: func(context.Context) ([]string, error) {
 		if l := list.Load(); l != nil {
 			return *l, nil
 		}
@@ -205,7 +206,7 @@ func TestTenants(t *testing.T) {
 			t.Errorf("got call %s for a removed tenant", got)
 		}
 	}
-	if all, err := History(t.Context(), w.pool, "bill", OfTenant("ada"), InSchema("daybook"), AtMost(5)); err != nil || len(all) != 1 {
+	if all, err := schedule.History(t.Context(), w.pool, "bill", schedule.OfTenant("ada"), schedule.InSchema("daybook"), schedule.AtMost(5)); err != nil || len(all) != 1 {
 		t.Errorf("History: got %+v, %v, want one record", all, err)
 	}
 }
@@ -216,7 +217,7 @@ func TestRunFailsWithoutSchema(t *testing.T) {
 	w := newFixture(t)
 	cfg := w.config()
 	cfg.Schema = "elsewhere"
-	r := w.runner(cfg, Job{Name: "report", Cron: "0 2 * * *", Missed: Once, Run: (&callLog{}).run})
+	r := w.runner(cfg, schedule.Job{Name: "report", Cron: "0 2 * * *", Missed: schedule.Once, Run: (&callLog{}).run})
 	if err := r.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "migrate it") {
 		t.Errorf("Run: got %v, want advice to migrate", err)
 	}
@@ -228,7 +229,7 @@ func TestRunFailsWithoutSchema(t *testing.T) {
 // Users pass the zero Firing when they test their jobs.
 func TestZeroFiringDoesNothing(t *testing.T) {
 	t.Parallel()
-	var f Firing
+	var f schedule.Firing
 	if err := errors.Join(f.Save(t.Context(), nil), f.SaveTx(t.Context(), nil, nil), f.Finish(t.Context(), nil)); err != nil || f.Progress() != nil {
 		t.Errorf("got %v, want no error and no progress", err)
 	}
@@ -252,12 +253,12 @@ func TestCrashesUseUpAttempts(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	var seen callLog
-	job := Job{Name: "deadly", Cron: "0 2 * * *", Missed: Once, Attempts: 3, Run: seen.run}
+	job := schedule.Job{Name: "deadly", Cron: "0 2 * * *", Missed: schedule.Once, Attempts: 3, Run: seen.run}
 	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, attempt, failures, token, owner, started_at) VALUES ('deadly', '', $1, 'running', 3, 2, 7, 'gone', $1)`, epoch)
 	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('schedule:deadly', $2, $1, $1)`, epoch, jobtimer.FiringName("", epoch))
 	w.start(w.runner(w.config(), job))
 	w.eventually("the firing has failed", func() bool { return w.slotStates("deadly") == "0:failed" })
-	list, err := History(t.Context(), w.pool, "deadly")
+	list, err := schedule.History(t.Context(), w.pool, "deadly")
 	if err != nil || list[0].Attempts != 3 || list[0].Failures != 3 || list[0].Error != "the process crashed or lost its lease during attempt 3; 3 of 3 attempts failed" || len(seen.all()) > 0 {
 		t.Errorf("got %+v, %v and calls %q, want 3 failures and no calls", list, err, seen.text())
 	}
