@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/outbox/inbox"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 )
 
 // This file models an inbox: a consumer with a separate database and no access to the outbox. The broker duplicates and
@@ -85,30 +85,30 @@ func (i *modelInbox) take(e modelEnvelope) bool {
 	verdict := i.check(e)
 	i.run.note("%s at %d: %v after %d, skip %v, redriven %v: %v", i.name, *applied, e.modelMessage, e.previous, e.skip, e.redriven, verdict)
 	switch verdict {
-	case inbox.Apply:
+	case inboxworker.Apply:
 		*applied = e.position
 		if !e.head {
 			i.effects = append(i.effects, e.modelMessage)
 		}
-	case inbox.Skip, inbox.Join:
+	case inboxworker.Skip, inboxworker.Join:
 		*applied = e.position
-		row := modelSkipped{e.modelMessage, verdict == inbox.Join}
+		row := modelSkipped{e.modelMessage, verdict == inboxworker.Join}
 		if i.run.rules.rowsApart {
 			i.late = append(i.late, row)
 		} else {
 			i.rows = append(i.rows, row)
 		}
-	case inbox.Settle:
+	case inboxworker.Settle:
 		i.effects = append(i.effects, e.modelMessage)
 		i.remove(e)
-	case inbox.Forget:
+	case inboxworker.Forget:
 		i.remove(e)
-	case inbox.Await:
+	case inboxworker.Await:
 		if i.run.chance(50) {
 			return false
 		}
 		i.rows[i.find(e)].hasPayload = true
-	case inbox.Early:
+	case inboxworker.Early:
 		return false
 	}
 	return true
@@ -140,13 +140,13 @@ func (i *modelInbox) remove(e modelEnvelope) {
 	}
 }
 
-func (i *modelInbox) check(e modelEnvelope) inbox.Verdict {
+func (i *modelInbox) check(e modelEnvelope) inboxworker.Verdict {
 	rules := i.run.rules
-	known := inbox.Known{Applied: eventstore.PositionAt(i.applied[e.partition]), Own: i.find(e) >= 0}
+	known := inboxworker.Known{Applied: eventstore.PositionAt(i.applied[e.partition]), Own: i.find(e) >= 0}
 	if at := i.lowest(e.stream); at >= 0 {
 		known.Lowest = eventstore.PositionAt(i.rows[at].position)
 	}
-	arrival := inbox.Arrival{
+	arrival := inboxworker.Arrival{
 		Position: eventstore.PositionAt(e.position), Previous: eventstore.PositionAt(e.previous), Head: e.head, Skip: e.skip, Redriven: e.redriven,
 	}
 	switch {
@@ -155,12 +155,12 @@ func (i *modelInbox) check(e modelEnvelope) inbox.Verdict {
 	case rules.notJoined && !known.Own:
 		known.Lowest = eventstore.Position{}
 	}
-	v := inbox.Judge(arrival, known)
+	v := inboxworker.Judge(arrival, known)
 	switch {
-	case v == inbox.Await && rules.redrivenUnordered:
-		return inbox.Settle
-	case v == inbox.Early && e.redriven && !e.skip && rules.redrivenAtOnce:
-		return inbox.Apply
+	case v == inboxworker.Await && rules.redrivenUnordered:
+		return inboxworker.Settle
+	case v == inboxworker.Early && e.redriven && !e.skip && rules.redrivenAtOnce:
+		return inboxworker.Apply
 	}
 	return v
 }

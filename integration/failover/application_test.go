@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -65,7 +66,7 @@ type application struct {
 	stop         func()
 
 	remote    *pgxpool.Pool
-	inbox     *inbox.Inbox
+	inbox     *inboxworker.Inbox
 	stopInbox func()
 }
 
@@ -101,7 +102,7 @@ func (a *application) start() {
 
 func (a *application) startInbox() {
 	var err error
-	a.inbox, err = inbox.New(a.remote, a.broker, inbox.Config{Name: "remote", Topic: topic, Partitions: partitions, Logger: a.log},
+	a.inbox, err = inboxworker.New(a.remote, a.broker, inbox.Config{Name: "remote", Topic: topic, Partitions: partitions, Logger: a.log},
 		func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 			_, err := tx.Exec(ctx, "INSERT INTO received VALUES ($1)", m.ID.String())
 			return err

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -73,7 +74,7 @@ func (s *services) startInbox() (stop func()) {
 		_, err := tx.Exec(ctx, "INSERT INTO noted (key, number) VALUES ($1, substring(convert_from($2, 'UTF8') FROM '^[0-9]+')::int)", m.PartitionKey, m.Data)
 		return err
 	}
-	in, err := inbox.New(s.inboxDB, b.Durable("stock"), inbox.Config{Name: "stock", Topic: brokertest.Topic, Lease: time.Second, Subscriptions: 4}, note)
+	in, err := inboxworker.New(s.inboxDB, b.Durable("stock"), inbox.Config{Name: "stock", Topic: brokertest.Topic, Lease: time.Second, Subscriptions: 4}, note)
 	if err != nil {
 		s.t.Fatal(err)
 	}

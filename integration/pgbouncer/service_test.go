@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -177,7 +178,7 @@ func testInbox(s service) {
 	testDeadLetters(s, "payment", func(record recorder) {
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 		s.Cleanup(func() { check(s.T, broker.Close()) })
-		in, err := inbox.New(s.pool, broker, inbox.Config{Name: "payment", Topic: "payments", Attempts: 1},
+		in, err := inboxworker.New(s.pool, broker, inbox.Config{Name: "payment", Topic: "payments", Attempts: 1},
 			func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 				return record(ctx, tx, m.Stream, m.Version)
 			})

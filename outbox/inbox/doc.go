@@ -2,8 +2,6 @@
 // Each message takes effect once and in order per partition key, even if the broker duplicates, reorders or delays it.
 // Lost messages are detected.
 //
-// # With an App
-//
 // Create an App on the consuming service's own database, and register a [Handler] for the topic. Run any number of
 // processes: one consumes, and the others stand by.
 //
@@ -15,12 +13,6 @@
 //		})
 //	err := app.Migrate(ctx)
 //	err = app.Run(ctx)
-//
-// # Without an App
-//
-//	err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{})
-//	in, err := inbox.New(pool, broker, inbox.Config{Name: "stock", Topic: "orders"}, handler)
-//	err = in.Run(ctx)
 //
 // # Ordering and gaps
 //

@@ -5,22 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
 )
-
-// ShutdownError reports that the handler did not return in time during shutdown. Its goroutine is still running, but
-// its transaction can no longer commit. Make the handler respect its context. The only field is
-//
-//	Consumers []string // the inbox's name
-type ShutdownError = consumer.ShutdownError
-
-// NotInstalledError reports that Daybook's tables are missing from the inbox's database, or need a migration.
-type NotInstalledError struct{ Inbox, Schema string }
-
-// Error returns the inbox, the schema and the remedy.
-func (e *NotInstalledError) Error() string {
-	return fmt.Sprintf("inbox: %q: the tables of schema %q are missing or outdated: call postgres.Migrate or App.Migrate on the inbox's own database first", e.Inbox, e.Schema)
-}
 
 // ShapeError reports that the inbox's name and version are already registered with another mode or number of
 // partitions, or as another kind of consumer. Have is the registered configuration, and Want is that of this program.

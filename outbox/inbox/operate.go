@@ -44,7 +44,7 @@ type By struct{ Actor, Reason string }
 func AcceptGap(ctx context.Context, pool *pgxpool.Pool, ref Ref, partition int, by By) (from, upTo eventstore.Position, err error) {
 	err = ref.operate(ctx, pool, "accept a gap", partition, by, func(o *operation) error {
 		applied := eventstore.PositionAt(o.applied)
-		waiting, err := ownerOf(o.ref).ReadGap(ctx, o.tx, partition, applied, 1)
+		waiting, err := parking.OwnerOf(o.ref).ReadGap(ctx, o.tx, partition, applied, 1)
 		if err != nil {
 			return err
 		}
@@ -56,6 +56,20 @@ func AcceptGap(ctx context.Context, pool *pgxpool.Pool, ref Ref, partition int, 
 		return registry.SetCheckpoint(ctx, o.tx, o.ref, partition, upTo)
 	})
 	return from, upTo, err
+}
+
+// AcceptLoss lets an inbox continue after the publisher lost messages that the inbox had already processed. This can
+// happen in a failover or a point-in-time recovery, and it stops the inbox. First correct the effects of the lost
+// messages and discard their dead letters, then call AcceptLoss and run the inbox again.
+//
+// The checkpoints are unchanged, so every new message is processed once. The versions that [Latest] compares are
+// deleted, because the publisher will reuse them.
+func AcceptLoss(ctx context.Context, pool *pgxpool.Pool, ref Ref, by By) error {
+	return ref.operate(ctx, pool, "accept a loss", AllPartitions, by, func(o *operation) error {
+		o.deleteVersions()
+		o.audit("accept loss", fmt.Sprintf("applied up to %d", o.applied))
+		return nil
+	})
 }
 
 // Base is the checkpoint to which [Rebase] moves an inbox.
@@ -86,7 +100,7 @@ func Rebase(ctx context.Context, pool *pgxpool.Pool, ref Ref, to Base, by By) er
 		return fmt.Errorf("inbox: rebase: Base.Partition: %d: use a partition number or AllPartitions; Base.Epoch requires AllPartitions", to.Partition)
 	}
 	return ref.operate(ctx, pool, "rebase", to.Partition, by, func(o *operation) error {
-		switch owner := ownerOf(o.ref); {
+		switch owner := parking.OwnerOf(o.ref); {
 		case to.Epoch != uuid.Nil:
 			if err := o.setEpoch(ctx, to.Epoch); err != nil {
 				return err
@@ -123,17 +137,17 @@ func (o *operation) setEpoch(ctx context.Context, epoch uuid.UUID) error {
 		return err
 	}
 	sourceName := registry.WithoutEpochs(record)
-	known, ok := parseRecord(sourceName, record)
+	known, ok := registry.ParseEpochs(sourceName, record)
 	if !ok {
 		return fmt.Errorf("malformed source record %q", record)
 	}
-	if known.current != epoch {
-		if known.current != uuid.Nil {
-			known.earlier = append(known.earlier, known.current)
+	if known.Current != epoch {
+		if known.Current != uuid.Nil {
+			known.Earlier = append(known.Earlier, known.Current)
 		}
-		known.current = epoch
+		known.Current = epoch
 	}
-	_, err = registry.SwapSource(ctx, o.tx, o.ref, record, known.record(sourceName))
+	_, err = registry.SwapSource(ctx, o.tx, o.ref, record, known.Record(sourceName))
 	return err
 }
 
@@ -142,7 +156,7 @@ func (o *operation) deleteVersions() {
 }
 
 func (o *operation) audit(action, detail string) {
-	ownerOf(o.ref).Audit(&o.batch, action, uuid.Nil, uuid.Nil, parking.By{Actor: o.by.Actor, Reason: o.by.Reason + " (" + detail + ")"})
+	parking.OwnerOf(o.ref).Audit(&o.batch, action, uuid.Nil, uuid.Nil, parking.By{Actor: o.by.Actor, Reason: o.by.Reason + " (" + detail + ")"})
 }
 
 // operate runs f in a transaction that revokes the inbox's lease, so that its worker reloads its state.

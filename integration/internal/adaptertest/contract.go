@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -169,7 +170,7 @@ func relayAndInboxes(t *testing.T, b outbox.Broker) {
 		own := postgrestest.New(t)
 		livetest.Exec(t, own, "CREATE TABLE seen AS SELECT '' AS data")
 		for range 2 { // the second replica takes over from the first
-			in, err := inbox.New(own, b, cfg, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+			in, err := inboxworker.New(own, b, cfg, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 				_, err := tx.Exec(ctx, "UPDATE seen SET data = data || $1 WHERE $2 = 'Café 1'", string(m.Data), m.PartitionKey)
 				return err
 			})

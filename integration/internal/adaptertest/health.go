@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -105,7 +106,7 @@ type decorated struct{ message.Subscriber }
 
 func startIdle(t *testing.T, b outbox.Broker, topic string) idleConsumers {
 	pool := postgrestest.New(t)
-	in, err := inbox.New(pool, b, inbox.Config{Name: "stock", Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+	in, err := inboxworker.New(pool, b, inbox.Config{Name: "stock", Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 	check(t, err)
 	livetest.Start(t, in.Run)
 	sub, err := outbox.NewSubscription(livetest.Store(t, pool, postgres.Config{}).Outbox(), decorated{b}, outbox.SubscriptionConfig{Topic: topic, Group: "app"})

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -24,7 +25,7 @@ type pipeline struct {
 	publisher *pgxpool.Pool
 	store     *postgres.Store
 	consumer  *pgxpool.Pool
-	inbox     *inbox.Inbox
+	inbox     *inboxworker.Inbox
 	sent      int
 }
 
@@ -35,7 +36,7 @@ func startPipeline(t *testing.T, b outbox.Broker, topic string) *pipeline {
 	check(t, err)
 	livetest.Start(t, relay.Run)
 	livetest.Exec(t, p.consumer, "CREATE TABLE seen (data text PRIMARY KEY)")
-	p.inbox, err = inbox.New(p.consumer, b, inbox.Config{Name: "stock", Topic: topic, RetryBase: time.Millisecond, RetryCap: time.Millisecond},
+	p.inbox, err = inboxworker.New(p.consumer, b, inbox.Config{Name: "stock", Topic: topic, RetryBase: time.Millisecond, RetryCap: time.Millisecond},
 		func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 			_, err := tx.Exec(ctx, "INSERT INTO seen VALUES ($1)", string(m.Data))
 			return err

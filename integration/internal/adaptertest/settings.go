@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -19,7 +20,7 @@ import (
 // ExpectFinding checks that the inbox "stock" has a finding that contains text, or none if text is empty.
 func ExpectFinding(t *testing.T, b outbox.Broker, topic, text string) {
 	t.Helper()
-	in, err := inbox.New(new(pgxpool.Pool), b, inbox.Config{Name: "stock", Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+	in, err := inboxworker.New(new(pgxpool.Pool), b, inbox.Config{Name: "stock", Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 	check(t, err)
 	found, err := in.Findings(t.Context())
 	check(t, err)

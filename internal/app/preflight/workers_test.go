@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -24,11 +25,11 @@ func (b lossyBroker) Audit(_ context.Context, topic string) ([]Finding, error) {
 }
 
 func (f *fixture) withInbox(name, topic string, broker message.Subscriber) option {
-	in, err := inbox.New(f.Pool, broker, inbox.Config{Name: name, Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
+	in, err := inboxworker.New(f.Pool, broker, inbox.Config{Name: name, Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 	livetest.Check(f, err)
 	return func(r *Release) {
 		if r.Program.Inboxes == nil {
-			r.Program.Inboxes = map[string]*inbox.Inbox{}
+			r.Program.Inboxes = map[string]*inboxworker.Inbox{}
 		}
 		r.Program.Inboxes[name] = in
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/instrument/appview"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -34,7 +35,7 @@ type Program struct {
 	Publishes     bool // true even if this process has a nil broker
 	NeedsKeys     bool // a registered type has personal fields
 	Broker        message.Publisher
-	Inboxes       map[string]*inbox.Inbox
+	Inboxes       map[string]*inboxworker.Inbox
 	InboxConfigs  []inbox.Config // filled even without the Messaging role
 	// EventTopic and CommandTopic are nil when consumers read PostgreSQL directly.
 	EventTopic, CommandTopic *Subscription

@@ -30,6 +30,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -128,9 +129,9 @@ func errorsByStatus() map[int]map[string]error {
 			"outbox/commands.NotInstalledError": &dispatch.NotInstalledError{},
 			"outbox/commands.ShutdownError":     &dispatch.ShutdownError{},
 			"outbox/inbox.GapError":             &inbox.GapError{},
-			"outbox/inbox.NotInstalledError":    &inbox.NotInstalledError{},
+			"outbox/inbox.NotInstalledError":    &inboxworker.NotInstalledError{},
 			"outbox/inbox.ShapeError":           &inbox.ShapeError{},
-			"outbox/inbox.ShutdownError":        &inbox.ShutdownError{},
+			"outbox/inbox.ShutdownError":        &inboxworker.ShutdownError{},
 			"outbox/inbox.UnreadableError":      &inbox.UnreadableError{Err: cause},
 			"projection.ErrInsideHandler":       projection.ErrInsideHandler,
 			"projection.HandlerError":           &projection.HandlerError{Err: cause},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // ErrNotOpen reports that a key has no open dead letter.
@@ -110,3 +111,7 @@ var program = sync.OnceValue(func() string {
 })
 
 func (o Owner) sql(text string) string { return pgsql.Expand(text, o.Schema) }
+
+func OwnerOf(ref registry.Ref) Owner {
+	return Owner{Schema: ref.Store, Consumer: ref.Name, Version: ref.Version}
+}

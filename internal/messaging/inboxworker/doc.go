@@ -1,0 +1,2 @@
+// Package inboxworker runs the inboxes that package inbox declares. That package lists the guarantees.
+package inboxworker
