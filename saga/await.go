@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/saga/internal/runtime"
-	"github.com/daybook-go/daybook/saga/internal/store"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
+	"github.com/daybook-go/daybook/internal/saga/store"
 )
 
 const (

@@ -140,10 +140,10 @@ func (m *baseMachine) Restore(i *flow.Instance, data []byte, contentType string,
 		return fmt.Errorf("saga: restore the steps of %s: %w", i.Ref, err)
 	}
 	state, unknown, err := stored.DecodeState(m.state, contentType, data)
-	if err != nil && stored.EvidenceOf(err) != stored.Weak {
+	if err != nil {
 		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, i.Ref, err)
 	}
-	i.Unknown, i.PossibleMisread = unknown, err
+	i.Unknown = unknown
 	if i.Data, i.Steps, i.Extra = state, p.Steps, p.Extra; i.Extra == nil {
 		i.Extra = map[string]string{}
 	}

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // An instance keeps the version that it started with. While no process has that version, its inputs are buffered. They

@@ -12,9 +12,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/saga/internal/runtime"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // rejectingSender fails to enqueue the step "unfit", and gives the step "nul" a target that the database rejects.

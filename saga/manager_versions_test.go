@@ -12,11 +12,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga/admin"
-	"github.com/daybook-go/daybook/saga/internal/runtime"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // withoutPokes is a version of the script that does not read poked events.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // The plan outlives the statistics from which it was made, so it must not depend on them.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/saga/admin"
-	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
 // Progress is the state of an instance and how far it has come, as daybook.ReadSaga returns it. Apart from State, it has

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/saga/internal/store"
+	"github.com/daybook-go/daybook/internal/saga/store"
 )
 
 // Source supplies the events that sagas read. It is usually a *postgres.Log or an *outbox.Subscription. It is an

@@ -62,7 +62,6 @@ type fineFixture struct {
 	store   *postgres.Store
 	manager *saga.Manager
 	stop    func()
-	strict  bool
 }
 
 func newFineFixture(t *testing.T, d saga.Definition) *fineFixture {
@@ -80,7 +79,7 @@ func (o *fineFixture) deploy(d saga.Definition) {
 		return bus.Reply{}, nil
 	})
 	livetest.Check(o, saga.Install(o.Context(), o.pool, d))
-	cfg := saga.Config{StrictFields: o.strict, Attempts: 1, Poll: 20 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
+	cfg := saga.Config{Attempts: 1, Poll: 20 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
 	m, err := saga.NewManager(o.pool, o.store.Log(), dispatch.ForSagas(b, o.store.Outbox()), cfg, d)
 	livetest.Check(o, err)
 	o.manager, o.stop = m, livetest.Start(o, m.Run)
@@ -172,18 +171,16 @@ type linesState[T interface{ due() int }] struct {
 
 func (s linesState[T]) due() int { return s.Lines[0].due() }
 
-func TestRemovedStateFieldBlocksOnlyStrictSaga(t *testing.T) {
+func TestRemovedStateFieldBlocksTheInstance(t *testing.T) {
 	testscale.Long(t)
 	o := newFineFixture(t, refundFlow(fineEvents, linesState[bonusState]{Lines: []bonusState{{500, 20}}}))
 	o.append(fineEvents, "a", finePaid{})
 	o.await("a", "true")
 	removed := refundFlow(fineEvents, linesState[amountState]{})
-	o.strict = true
 	o.deploy(removed)
 	o.append(fineEvents, "a", fineWaived{})
 	o.await("a", "stuck_text LIKE '%Lines.Bonus%'")
-	o.strict = false
-	o.deploy(removed)
+	o.deploy(refundFlow(fineEvents, linesState[bonusState]{}))
 	o.awaitRefunds("a=500")
 }
 

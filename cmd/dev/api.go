@@ -252,5 +252,5 @@ var (
 		`internal/pg/tenantsql\.(\(\*)?(Row|Fence)|` +
 		`internal/(command/)?streamend\.(\(\*)?Event|` +
 		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction|Condition)|` +
-		`saga/internal/store\.(\(\*)?Installed)\b`)
+		`internal/saga/store\.(\(\*)?Installed)\b`)
 )

@@ -149,16 +149,15 @@ type Stuck struct {
 // Instance is one run of a saga.
 type Instance struct {
 	Ref
-	Version         int // version of the definition that it started with
-	State           State
-	Stuck           Stuck
-	Steps           []Step            // the steps that have started or been skipped, in that order
-	Extra           map[string]string // small additional state of the machine
-	Data            any               // the user's state, whose type depends on the definition
-	Unknown         stored.Unknown    // stored fields that the type of Data lacks
-	PossibleMisread error             // set if Data might be misread, unless its unknown fields were removed on purpose
-	StartedBy       uuid.UUID         // ID of the start event
-	Tenant          string
+	Version   int // version of the definition that it started with
+	State     State
+	Stuck     Stuck
+	Steps     []Step            // the steps that have started or been skipped, in that order
+	Extra     map[string]string // small additional state of the machine
+	Data      any               // the user's state, whose type depends on the definition
+	Unknown   stored.Unknown    // stored fields that the type of Data lacks
+	StartedBy uuid.UUID         // ID of the start event
+	Tenant    string
 	// KeyTenant is the tenant with which Key begins. It is empty in a store without tenants.
 	KeyTenant string
 	// CorrelationID is the start event's correlation ID, or else its ID.

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/saga/internal/store"
+	"github.com/daybook-go/daybook/internal/saga/store"
 )
 
 func waiting(step string, at time.Time) flow.Step {

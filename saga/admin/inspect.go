@@ -18,8 +18,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/timers"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // The most history entries, commands and timers that an explanation holds.

@@ -16,9 +16,9 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/timers"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // listStages holds all stages, in the order in which their instances are listed. Their names appear in cursors, and

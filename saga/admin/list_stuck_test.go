@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/timers"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // mixedFixture is a store with one instance for each kind of problem, among many healthy ones.

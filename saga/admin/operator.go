@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/bulk"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/progress"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/timers"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // stalledCommands reports the commands and results that have made no progress for stallThreshold.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/saga/internal/store"
+	"github.com/daybook-go/daybook/internal/saga/store"
 )
 
 // storedProblems reports the problems for which a manager marked the instance as stuck. The row names only the first

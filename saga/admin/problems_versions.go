@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/progress"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // readMissingVersion recognizes a process that lacks the newest version: it takes the replies, but not the events.

@@ -15,11 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/saga"
-	"github.com/daybook-go/daybook/saga/internal/runtime"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // faultySender is a [saga.Sender] that duplicates or withholds commands, as the run's disturbance requires.

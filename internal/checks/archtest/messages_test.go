@@ -19,7 +19,7 @@ var messageReaders = map[string]string{
 	"aggregate/define":                    "replaces the package prefix for display",
 	"outbox/Error":                        "replaces the package prefix for display",
 	"internal/worker/lease/logText":       "keeps the prefix of a redacted error for the log",
-	"saga/internal/runtime/instanceError": "avoids a double prefix; a marker type would change the stored fingerprints of dead letters",
+	"internal/saga/runtime/instanceError": "avoids a double prefix; a marker type would change the stored fingerprints of dead letters",
 
 	"stopCause":                     "signal.NotifyContext exports no type for its cause",
 	"internal/consumer/tooLarge":    "pgx has no type for it",

@@ -96,7 +96,7 @@ var tableRules = map[string]tableRule{
 	"projection/admin":            {reads: "projection_checks"},
 	"projection/internal/standby": {reads: "epochs"},
 	"saga/admin":                  {reads: "operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas timers"},
-	"saga/internal/store":         {reads: "events operations outcomes parked timers"},
+	"internal/saga/store":         {reads: "events operations outcomes parked timers"},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn saga_commands saga_history sagas segments timers",
 		calls: "turn_outcomes", // simulates the expiry of idempotency keys

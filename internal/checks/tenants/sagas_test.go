@@ -134,7 +134,7 @@ func (f *sagasFixture) moveTo(t *testing.T, to *sagasFixture, tenant string) {
 
 // rowsWith counts the rows of sagas, timers and schedules that contain text.
 func (f *sagasFixture) rowsWith(t *testing.T, text string) (n int) {
-	for _, table := range tenantTables("saga/internal/store", "internal/worker/timers", "saga/schedule") {
+	for _, table := range tenantTables("internal/saga/store", "internal/worker/timers", "saga/schedule") {
 		n += livetest.QueryValue[int](t, f.pool, `SELECT count(*)::int FROM daybook.`+table+` x WHERE strpos(x::text, $1) > 0`, text)
 	}
 	return n
