@@ -99,7 +99,7 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 			return err
 		}
 	}
-	if err := a.wiring.InstallSagas(ctx, pool, a.cfg.Schema, false); err != nil {
+	if err := a.wiring.InstallSagas(ctx, pool, a.cfg.Schema, a.cfg.Accept, false); err != nil {
 		return err
 	}
 	if err := preflight.ListMistakes(recordShapes()); err != nil {

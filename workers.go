@@ -15,11 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/saga"
 )
 
 type component interface {
@@ -34,7 +34,7 @@ type workers struct {
 	// These are set for every role, because WaitIdle and package daybooktest query them. Each is nil if nothing is
 	// registered for it.
 	schedules  *scheduler.Runner
-	sagas      *saga.Manager
+	sagas      *sagamanager.Manager
 	dispatcher *dispatch.Dispatcher
 }
 
@@ -44,7 +44,7 @@ type sources struct {
 	outbox func() outbox.Rows
 }
 
-var replyTopics = saga.ReplyTopic("*")
+var replyTopics = sagamanager.ReplyTopic("*")
 
 func isInternalTopic(topic string) bool {
 	reply, _ := path.Match(replyTopics, topic) // the pattern is well formed
@@ -62,7 +62,6 @@ func (a *App) newWorkers(from sources) (workers, error) {
 			all.components = append(all.components, c)
 		}
 	}
-	cfg.Sagas.Wake = a.wake
 
 	events, queued := from.log, dispatch.Local(from.outbox())
 	if s := w.EventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
@@ -94,7 +93,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		all.schedules = runner
 	}
 	if len(w.Sagas) > 0 {
-		manager, err := saga.NewManager(a.pool, events(), dispatch.ForSagas(a.bus, from.outbox()), cfg.Sagas, w.Sagas...)
+		manager, err := sagamanager.New(a.pool, events(), dispatch.ForSagas(a.bus, from.outbox()), sagamanager.Config{Config: cfg.Sagas, Wake: a.wake}, w.Sagas...)
 		add(Sagas, manager, err)
 		all.sagas = manager
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -80,7 +81,7 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup
 			return o.writeStep(ctx, functionPool, table)
 		}
 		step.Do, step.Undo = saga.Call(write, watch.onResult), saga.Call(write, nil)
-		watch.consumer = saga.ReplyTopic("order")
+		watch.consumer = sagamanager.ReplyTopic("order")
 	}
 	process := saga.Process[order]{
 		Name: "order", Version: 1, Events: orderEvents, Start: saga.StartOn(func(e saga.Event[orderPlaced]) order { return e.Payload.Order }),

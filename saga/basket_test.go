@@ -108,7 +108,7 @@ type basketDriver struct {
 
 func placeBasket(t *testing.T, p saga.Process[basket], placed basketPlaced) (*basketDriver, string) {
 	t.Helper()
-	parts, err := saga.Define(p).Parts()
+	parts, err := flow.PartsOf(saga.Define(p))
 	if err != nil {
 		t.Fatal(err)
 	}

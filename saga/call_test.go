@@ -153,7 +153,7 @@ func driveSale(t *testing.T, p saga.Process[sale]) *callDriver { return drive(t,
 
 func drive(t *testing.T, def saga.Definition) *callDriver {
 	t.Helper()
-	parts, err := def.Parts()
+	parts, err := flow.PartsOf(def)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -350,10 +350,10 @@ func TestCallOnGetsEachPartOfASplitEvent(t *testing.T) {
 	var fees []int
 	keys := map[string]bool{}
 	define := func(events *eventstore.Catalog) flow.Parts {
-		parts, err := saga.CallOn("refund", events, func(_ context.Context, e saga.Event[fineWaived], call saga.Invocation) error {
+		parts, err := flow.PartsOf(saga.CallOn("refund", events, func(_ context.Context, e saga.Event[fineWaived], call saga.Invocation) error {
 			fees, keys[call.Key] = append(fees, e.Payload.Fee), true
 			return nil
-		}).Parts()
+		}))
 		livetest.Check(t, err)
 		return parts
 	}

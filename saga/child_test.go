@@ -160,7 +160,7 @@ func TestAnInstanceBeyondTheLimitIsStuckBeforeAnyEffect(t *testing.T) {
 
 func marketMachine(t *testing.T, def saga.Definition) flow.Machine {
 	t.Helper()
-	parts, err := def.Parts()
+	parts, err := flow.PartsOf(def)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +207,7 @@ func TestThePartOfAChildMustNotBeDeleted(t *testing.T) {
 
 func TestTheCallOfAChildStoresOnlyItsOwnPart(t *testing.T) {
 	t.Parallel()
-	parts, _ := marketWith(nil).Parts()
+	parts, _ := flow.PartsOf(marketWith(nil))
 	i, _ := beginMarket(t, parts.Machine, marketPlaced{Lines: map[string][]string{"a:%": nil, "other": {"secret"}}})
 	fx, err := parts.Machine.React(t.Context(), treePreparer{}, i, treeEvent("market.accepted", marketAccepted{"a:%"}))
 	if err != nil || len(fx.Commands) != 1 || fx.Commands[0].Step != "label:a%3A%25" {

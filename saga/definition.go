@@ -6,7 +6,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Definition is a saga that a [Manager] can run. [Define], [After], [NewReactor] and [CallOn] return one. It is
+// Definition is a saga that an App can run. [Define], [After], [NewReactor] and [CallOn] return one. It is
 // immutable and safe for concurrent use, so it can be a package variable.
 //
 // The functions in a definition must be pure, because they run again when a transaction is retried. They must not read
@@ -14,23 +14,27 @@ import (
 // Only the functions that [Call] and [CallOn] call may have effects.
 //
 // An instance keeps the version that it started with. If no running process has that version, the instance's inputs are
-// buffered. It later skips the buffered events that its version does not read. See [Schema.Install] for how to deploy a
-// new version.
+// buffered. It later skips the buffered events that its version does not read.
+//
+// Only processes that have the newest version of a saga handle its events, and a version becomes the newest when
+// App.Migrate has installed it. Other processes stand by, and events wait if no process has that version. After a
+// rollback, admin.Operator.Withdraw lets the older version continue. Migrate before appending events that only the new
+// version reads: the saga never sees those that are appended earlier.
 type Definition interface {
 	// Name and Version identify the definition.
 	Name() string
 	Version() int
 	// Validate returns all mistakes in the definition as joined [*DefinitionError] values, or nil if there are none.
-	// NewManager runs the same checks.
+	// App.Migrate runs the same checks.
 	Validate() error
 	// Diagram returns a Mermaid flowchart of the definition. The output is deterministic. For an invalid definition it
 	// shows the valid parts.
 	Diagram() string
-	// Parts returns the definition in the form that a manager runs, and the same error as Validate.
-	//
-	// Deprecated: It only connects Daybook's packages. Use Validate or Diagram.
-	Parts() (flow.Parts, error)
+
+	compiled
 }
+
+type compiled = flow.Definition
 
 // Spec is the argument of [Define]: a [Process] or a [Flow]. No other type implements it.
 type Spec interface {
@@ -38,10 +42,10 @@ type Spec interface {
 }
 
 // Define compiles a [Process] or a [Flow]. It returns no error, so that it can initialize a package variable.
-// Definition.Validate, [NewManager] and package sagatest report the mistakes.
+// Definition.Validate, App.Migrate and package sagatest report the mistakes.
 func Define(s Spec) Definition {
 	if s == nil {
-		return &definition{err: &DefinitionError{Reason: "Define was given nil", Remedy: "pass a Process or a Flow"}}
+		return &definition{Err: &DefinitionError{Reason: "Define was given nil", Remedy: "pass a Process or a Flow"}}
 	}
 	return s.define()
 }
@@ -50,27 +54,19 @@ func Define(s Spec) Definition {
 type definition struct {
 	name    string
 	version int
-	parts   flow.Parts
-	err     error
+	flow.Compiled
 	diagram func() string
 }
 
 func (d *definition) Name() string    { return d.name }
 func (d *definition) Version() int    { return d.version }
-func (d *definition) Validate() error { return d.err }
+func (d *definition) Validate() error { return d.Err }
 
 func (d *definition) Diagram() string {
 	if d.diagram == nil {
 		return ""
 	}
 	return d.diagram()
-}
-
-func (d *definition) Parts() (flow.Parts, error) {
-	if d.err != nil {
-		return flow.Parts{}, d.err
-	}
-	return d.parts, nil
 }
 
 var stepNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,47}$`)

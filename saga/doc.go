@@ -60,17 +60,6 @@
 // There are other kinds of definition. [NewReactor] sends commands in reaction to events, and [CallOn] calls a function.
 // Neither has state. [After] sends a delayed command that an event can cancel. A [Flow] is a state machine, for loops.
 //
-// # Running without App
-//
-// Call [Install] when you migrate. Then run a [Manager], and a dispatcher from package outbox/commands, in every process:
-//
-//	err := commands.HandleCalls(b, Checkout) // b is the command bus
-//	...
-//	sender := commands.ForSagas(b, store.Outbox())
-//	manager, err := saga.NewManager(pool, store.Log(), sender, saga.Config{}, Checkout)
-//	...
-//	err = manager.Run(ctx)
-//
 // # Guarantees
 //
 //   - State, history, commands, timers and the checkpoint commit in one transaction. A command is sent if and only if

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -53,10 +54,10 @@ func withTrip(f func(ctx context.Context, pool *pgxpool.Pool) error) {
 		bus.Handle(b, bus.TypeOf[BookFlight]("trip.book-flight", bus.WithoutKey(), bus.CallsOut()), func(context.Context, BookFlight) (bus.Reply, error) { return bus.Reply{}, nil })
 		bus.Handle(b, bus.TypeOf[CancelFlight]("trip.cancel-flight", bus.WithoutKey(), bus.CallsOut()), func(context.Context, CancelFlight) (bus.Reply, error) { return bus.Reply{}, nil })
 		bus.Handle(b, bus.TypeOf[BookHotel]("trip.book-hotel", bus.WithoutKey(), bus.CallsOut()), func(context.Context, BookHotel) (bus.Reply, error) { return bus.Reply{}, nil })
-		if err := saga.Install(ctx, pool, tripsSaga); err != nil {
+		if err := sagamanager.Install(ctx, pool, tripsSaga); err != nil {
 			return err
 		}
-		manager, err := saga.NewManager(pool, store.Log(), dispatch.ForSagas(b, store.Outbox()), saga.Config{}, tripsSaga)
+		manager, err := sagamanager.New(pool, store.Log(), dispatch.ForSagas(b, store.Outbox()), sagamanager.Config{}, tripsSaga)
 		if err != nil {
 			return err
 		}

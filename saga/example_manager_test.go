@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -61,11 +62,11 @@ func ExampleNewManager() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 		// region running
 		b := memberBus(store)
-		if err := saga.Install(ctx, pool, welcome); err != nil { // when you migrate
+		if err := sagamanager.Install(ctx, pool, welcome); err != nil { // when you migrate
 			return err
 		}
 		sender := dispatch.ForSagas(b, store.Outbox())
-		manager, err := saga.NewManager(pool, store.Log(), sender, saga.Config{Wake: store.Wake}, welcome)
+		manager, err := sagamanager.New(pool, store.Log(), sender, sagamanager.Config{Wake: store.Wake}, welcome)
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -20,7 +21,7 @@ func Example_withdraw() {
 			Name: "welcome", Version: 2, Events: memberEvents, Start: saga.StartOn(joined),
 			Steps: []saga.Step[Membership]{{Name: "print-card", Do: saga.Send(Membership.print), Pivot: true}},
 		})
-		if err := saga.Install(ctx, pool, welcome, next); err != nil {
+		if err := sagamanager.Install(ctx, pool, welcome, next); err != nil {
 			return err
 		}
 		operator := admin.Operator{DB: pool, Actor: "ann", Reason: "2.0 is rolled back"}

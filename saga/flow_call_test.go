@@ -178,7 +178,7 @@ func TestFlowCallFaults(t *testing.T) {
 	}
 
 	_, i, _ := startMachine(t, meterFlow(nil, reading()))
-	changed, err := meterFlow(nil).Parts()
+	changed, err := flow.PartsOf(meterFlow(nil))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -261,7 +261,7 @@ func TestMigrateAsksAFlowForItsNotifications(t *testing.T) {
 	for notifications, asked := range map[*[]string]bool{new([]string): true, {}: false} {
 		f := parcelFlow()
 		f.Notifications = *notifications
-		parts, err := saga.Define(f).Parts()
+		parts, err := flow.PartsOf(saga.Define(f))
 		if err != nil {
 			t.Fatal(err)
 		}

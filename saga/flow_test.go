@@ -252,7 +252,7 @@ func TestFlowRejectsInvalidEffects(t *testing.T) {
 				saga.React(func(p parcel, _ saga.Event[orderPlaced], fx *saga.Effects) parcel { react(fx); return p }),
 			},
 		})
-		parts, err := d.Parts()
+		parts, err := flow.PartsOf(d)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -355,7 +355,7 @@ func TestReactors(t *testing.T) {
 	sagatest.For(t, d).In("order-812").When(shipped{}).ThenSendsTo("812", tell{}).
 		When(orderPlaced{"ada", 2}).ThenSends(invoice{}, invoice{}).
 		When(orderPlaced{"ada", 0}).ThenNothing()
-	parts, err := d.Parts()
+	parts, err := flow.PartsOf(d)
 	if err != nil {
 		t.Fatal(err)
 	}

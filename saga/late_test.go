@@ -121,7 +121,7 @@ func TestLateSuccessOfAFinalCommandEndsItsRetries(t *testing.T) {
 // meterDriver returns an instance of meterFlow whose first call is in progress.
 func meterDriver(t *testing.T, onPayment func(*saga.Effects)) *basketDriver {
 	t.Helper()
-	parts, err := meterFlow(onPayment, reading()).Parts()
+	parts, err := flow.PartsOf(meterFlow(onPayment, reading()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func TestModelLateAnswerResolvesPivot(t *testing.T) {
 			outcome: map[uuid.UUID]flow.ReplyState{}, effective: map[uuid.UUID]bool{}, tombstones: map[uuid.UUID]bool{}, closed: map[uuid.UUID]bool{},
 			steps: map[string]saga.Step[modelState]{}, undoneForRetry: map[string]bool{}, undoes: map[string]uuid.UUID{},
 		}
-		parts, err := w.process().Parts()
+		parts, err := flow.PartsOf(w.process())
 		if err != nil {
 			t.Fatalf("seed %d: %v", n, err)
 		}

@@ -82,7 +82,7 @@ func newModel(seed uint64, disabled sabotage) *model {
 func (w *model) play(t *testing.T) (end, fault string) {
 	t.Helper()
 	d := w.process()
-	parts, err := d.Parts()
+	parts, err := flow.PartsOf(d)
 	if err != nil {
 		t.Fatal(err)
 	}

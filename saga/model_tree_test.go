@@ -96,7 +96,7 @@ func (treePreparer) Prepare(_ context.Context, _ string, payload any) (flow.Comm
 }
 
 func (w *treeWorld) run(ctx context.Context) error {
-	parts, err := w.def.Parts()
+	parts, err := flow.PartsOf(w.def)
 	if err != nil {
 		return err
 	}

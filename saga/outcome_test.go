@@ -146,7 +146,7 @@ func chargingFlow() saga.Flow[basket] {
 
 func TestFlowReportsItsStepsAndOutcome(t *testing.T) {
 	t.Parallel()
-	parts, err := saga.Define(chargingFlow()).Parts()
+	parts, err := flow.PartsOf(saga.Define(chargingFlow()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -63,7 +63,7 @@ func (p stubPreparer) Prepare(_ context.Context, to string, payload any) (flow.C
 // startMachine starts an instance directly, for checks that sagatest does not offer.
 func startMachine(t *testing.T, d saga.Definition) (flow.Machine, *flow.Instance, flow.Effects) {
 	t.Helper()
-	parts, err := d.Parts()
+	parts, err := flow.PartsOf(d)
 	if err != nil {
 		t.Fatal(err)
 	}

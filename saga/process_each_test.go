@@ -165,7 +165,7 @@ func TestInvalidItemsMakeTheInstanceStuck(t *testing.T) {
 	d.want(d.i.Stuck.Step, "reserve")
 	corrected := basketProcess()
 	corrected.Steps[reserveStep].Each = func(b basket) []string { return slices.Compact(b.Placed.SKUs) }
-	d.parts, _ = saga.Define(corrected).Parts()
+	d.parts, _ = flow.PartsOf(saga.Define(corrected))
 	d.want(d.act(flow.ActionRetry, "reserve"), "reserve:a")
 	d.want(d.i.Stuck.Reason, "")
 
@@ -240,7 +240,7 @@ func TestChangedKindOfStepIsAMismatch(t *testing.T) {
 		d.event(basketWithdrawn{})
 		p := basketProcess()
 		change(&p)
-		parts, err := saga.Define(p).Parts()
+		parts, err := flow.PartsOf(saga.Define(p))
 		if err != nil {
 			t.Fatal(name, err)
 		}

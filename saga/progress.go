@@ -1,16 +1,9 @@
 package saga
 
 import (
-	"context"
-	"fmt"
-	"reflect"
-	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/saga/runtime"
-	"github.com/daybook-go/daybook/saga/admin"
+	"github.com/daybook-go/daybook/eventstore"
 )
 
 // Progress is the state of an instance and how far it has come, as daybook.ReadSaga returns it. Apart from State, it has
@@ -40,6 +33,15 @@ type Progress[S any] struct {
 	Run, Version int
 	// StartedAt and EndedAt are in UTC, like all times here. EndedAt is zero until the instance has ended.
 	StartedAt, EndedAt time.Time
+}
+
+// End is an instance that is completed, compensated or stuck, as daybook.AwaitSaga returns it. If Stuck is set, Status
+// says only how far it has come.
+type End[S any] struct {
+	Progress[S]
+	// Token covers all that was committed before the end was read, and so all that the instance's commands wrote. Pass
+	// it to the read of a view.
+	Token eventstore.Token
 }
 
 // StepProgress is the progress of a step, or of one of its items.
@@ -89,70 +91,3 @@ const (
 	Failed     Status = "failed"   // it was given up without a refusal
 	Closed     Status = "closed"   // a flow ended before it had the result of this command, which may have run
 )
-
-// ReadProgress implements daybook.ReadSaga. It reads the latest run of ref, whose key is in its stored form.
-//
-// Deprecated: It only connects Daybook's packages. Use daybook.ReadSaga.
-func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progress[S], error) {
-	s, err := m.sagaNamed(ref.Saga)
-	if err != nil {
-		return Progress[S]{}, err
-	}
-	read, err := s.Read(ctx, m.pool, ref.Key)
-	if err != nil {
-		return Progress[S]{}, err
-	}
-	p, err := progressOf[S](read)
-	if err == nil && !p.Stuck && read.Slow {
-		if p.Stuck, err = m.isStuck(ctx, s, read.Instance.Ref); err != nil {
-			return Progress[S]{}, err
-		}
-	}
-	return p, err
-}
-
-func (m *Manager) sagaNamed(name string) (*runtime.Saga, error) {
-	n := slices.IndexFunc(m.sagas, func(s *runtime.Saga) bool { return s.Store.Saga == name })
-	if n < 0 {
-		return nil, fmt.Errorf("saga: the manager does not run %q", name)
-	}
-	return m.sagas[n], nil
-}
-
-// progressOf describes a run. Its Stuck lacks what only [Manager.isStuck] can tell.
-func progressOf[S any](read runtime.Reading) (Progress[S], error) {
-	i := read.Instance
-	state, ok := i.Data.(S)
-	if !ok {
-		return Progress[S]{}, fmt.Errorf("the instance runs version %d, whose state has the type %T and not %v: "+
-			"pass that type, or an interface that the states of all versions implement", i.Version, i.Data, reflect.TypeFor[S]())
-	}
-	p := Progress[S]{
-		State: state, Status: Status(i.State), Stuck: i.Stuck.Reason != "" || read.Parked, Delayed: read.Delayed,
-		Cause: causeOf(flow.BlameOf(i.State, i.Extra), flow.NestingOf(i.Extra)),
-		Run:   i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
-	}
-	if process, ok := read.Machine.(*processMachine); ok {
-		p.CancelPending = i.Extra[flow.CancelExtra] != ""
-		p.CancelRefused = i.Step(flow.CancelRefusedStep) != nil
-		p.Steps = process.root.progress(i, read.Timers)
-	} else {
-		p.Steps = flowProgress(i)
-		p.Timers = read.Timers
-	}
-	return p, nil
-}
-
-// isStuck applies the rules of the operators' tools to a run that no manager has marked as stuck.
-func (m *Manager) isStuck(ctx context.Context, s *runtime.Saga, ref flow.Ref) (bool, error) {
-	options := []admin.ExplainOption{admin.InSchema(s.Store.Schema), admin.OfRun(ref.Run)}
-	simulated := s.Store.Now()
-	if simulated != nil {
-		options = append(options, admin.At(*simulated))
-	}
-	e, err := admin.Explain(tenancy.Replace(ctx, ""), m.pool, ref.Saga, ref.Key, options...)
-	return slices.ContainsFunc(e.Problems, func(p admin.Problem) bool {
-		// Leases follow real time, so a test's clock cannot tell whether a process has stalled.
-		return flow.MakesStuck(p.Reason) && (simulated == nil || !flow.IsStall(p.Reason))
-	}), err
-}

@@ -40,6 +40,16 @@ func (q *sequence) progress(i *flow.Instance, timers map[string]time.Time) []Ste
 }
 
 // skip marks a step as skipped, with all that is inside it.
+// Describe returns why an instance compensates, and the progress of its steps.
+func (m *processMachine) Describe(i *flow.Instance, timers map[string]time.Time) (Cause, []StepProgress) {
+	return causeOf(flow.BlameOf(i.State, i.Extra), flow.NestingOf(i.Extra)), m.root.progress(i, timers)
+}
+
+// Describe is [processMachine.Describe] for a flow or a delayed command.
+func (m *baseMachine) Describe(i *flow.Instance, _ map[string]time.Time) (Cause, []StepProgress) {
+	return causeOf(flow.BlameOf(i.State, i.Extra), flow.NestingOf(i.Extra)), flowProgress(i)
+}
+
 func skip(p *StepProgress) {
 	p.Status = Skipped
 	for n := range p.Items {

@@ -37,9 +37,9 @@ func HoldRefusals(callOn Definition) Definition { return withRefusals(callOn, ho
 
 func withRefusals(d Definition, meaning refusalMeaning) Definition {
 	if d == nil {
-		return nil // reported by Install and NewManager
+		return nil // reported by App.Migrate
 	}
-	parts, err := d.Parts()
+	parts, err := flow.PartsOf(d)
 	if err == nil && (parts.Reactor == nil || len(parts.Calls) == 0) {
 		err = &DefinitionError{
 			Saga: d.Name(), Version: d.Version(), Reason: "saga.IgnoreRefusals and saga.HoldRefusals take only a definition of CallOn",
@@ -47,7 +47,7 @@ func withRefusals(d Definition, meaning refusalMeaning) Definition {
 		}
 	}
 	parts.IgnoresRefusals, parts.Questions = meaning == ignoreRefusals, nil
-	return &definition{name: d.Name(), version: d.Version(), parts: parts, err: err, diagram: d.Diagram}
+	return &definition{name: d.Name(), version: d.Version(), Parts: parts, Err: err, diagram: d.Diagram}
 }
 
 // askOfRefusals adds the question for the nth trigger of a reactor, counted from 0, unless that has declared its meaning.

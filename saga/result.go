@@ -73,19 +73,6 @@ func (c *validator) checkResult(step, field string, result reflect.Type) {
 	c.checkStorable(step, "the result", result)
 }
 
-// checkDeclaredResult checks that a command declares the result that its step folds. declared may be nil.
-func (c *validator) checkDeclaredResult(step string, s flow.Send, declared reflect.Type) {
-	switch declared {
-	case s.Result:
-	case nil:
-		c.addError(step, "declare it with aggregate.Returns or daybook.Transaction, or use saga.Call to reach another service",
-			"field %s: Then takes a %s, but %s declares no result", s.Field, s.Result, s.Payload)
-	default:
-		c.addError(step, fmt.Sprintf("let the function take a %s", declared),
-			"field %s: Then takes a %s, but the result of %s is a %s", s.Field, s.Result, s.Payload, declared)
-	}
-}
-
 // storedType returns the type as which a result is stored; see [flow.StoredResult].
 func storedType(result reflect.Type) reflect.Type {
 	if result.Kind() == reflect.Pointer {

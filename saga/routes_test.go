@@ -26,10 +26,10 @@ func TestChangedRoutes(t *testing.T) {
 	causedNo := answers{saga.On(func(s state, _ saga.Event[no]) state { return s })}
 	send := saga.Send(func(state) (string, asked) { return "1", asked{} })
 	define := func(succeeded, refused answers) flow.Parts {
-		parts, err := saga.Define(saga.Process[state]{
+		parts, err := flow.PartsOf(saga.Define(saga.Process[state]{
 			Name: "question", Version: 1, Events: events, Start: saga.StartOn(func(saga.Event[asked]) state { return state{} }),
 			Steps: []saga.Step[state]{{Name: "ask", Do: send, Undo: send, Deadline: time.Hour, Succeeded: succeeded, Refused: refused}},
-		}).Parts()
+		}))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -60,7 +61,7 @@ type fineFixture struct {
 	*testing.T
 	pool    *pgxpool.Pool
 	store   *postgres.Store
-	manager *saga.Manager
+	manager *sagamanager.Manager
 	stop    func()
 }
 
@@ -78,9 +79,9 @@ func (o *fineFixture) deploy(d saga.Definition) {
 	bus.Handle(b, bus.TypeOf[fineRefund]("fine.refund", bus.EncodedAs(eventstore.JSON), bus.CallsOut()), func(context.Context, fineRefund) (bus.Reply, error) {
 		return bus.Reply{}, nil
 	})
-	livetest.Check(o, saga.Install(o.Context(), o.pool, d))
-	cfg := saga.Config{Attempts: 1, Poll: 20 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
-	m, err := saga.NewManager(o.pool, o.store.Log(), dispatch.ForSagas(b, o.store.Outbox()), cfg, d)
+	livetest.Check(o, sagamanager.Install(o.Context(), o.pool, d))
+	cfg := sagamanager.Config{Attempts: 1, Poll: 20 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
+	m, err := sagamanager.New(o.pool, o.store.Log(), dispatch.ForSagas(b, o.store.Outbox()), cfg, d)
 	livetest.Check(o, err)
 	o.manager, o.stop = m, livetest.Start(o, m.Run)
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
-	"github.com/daybook-go/daybook/saga"
 )
 
 // runInProcess runs a worker in this process until all n orders have ended.
@@ -93,7 +93,7 @@ func TestTortureConcurrentManagers(t *testing.T) {
 
 // duplicatingSender sends each command twice, the second time with a new ID. It simulates IDs that change with each
 // attempt.
-type duplicatingSender struct{ saga.Sender }
+type duplicatingSender struct{ sagamanager.Sender }
 
 func (r duplicatingSender) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []eventstore.Metadata, list []flow.Command) error {
 	var again []bus.Command
@@ -111,7 +111,7 @@ func TestTortureDetectsUnstableIDs(t *testing.T) {
 	t.Parallel()
 	const n = 20
 	w := newTortureFixture(t)
-	w.runInProcess(n, worker{managers: 1, dispatchers: 1, sender: func(s saga.Sender) saga.Sender { return duplicatingSender{s} }})
+	w.runInProcess(n, worker{managers: 1, dispatchers: 1, sender: func(s sagamanager.Sender) sagamanager.Sender { return duplicatingSender{s} }})
 	w.wantViolation(n, "ids by attempt", "held:2")
 	w.wantViolation(n, "ids by attempt", "cents in total")
 }

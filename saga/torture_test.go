@@ -16,10 +16,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/saga"
 )
 
 const (
@@ -59,7 +59,7 @@ func newTortureFixture(t testing.TB) *tortureFixture {
 	w := &tortureFixture{t: t, pool: pgtest.New(t), rand: rand.New(rand.NewPCG(1, 2))}
 	store := livetest.Store(t, w.pool, postgres.Config{})
 	w.store = store
-	if err := saga.Install(t.Context(), w.pool, orderSaga); err != nil {
+	if err := sagamanager.Install(t.Context(), w.pool, orderSaga); err != nil {
 		t.Fatal(err)
 	}
 	return w

@@ -12,9 +12,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/saga"
 )
 
 // The torture tests start this test binary again as a worker process that they can kill. These variables configure it.
@@ -51,7 +51,7 @@ type worker struct {
 	reached               func(place string)
 	forgetful             bool
 	managers, dispatchers int
-	sender                func(saga.Sender) saga.Sender // optional wrapper
+	sender                func(sagamanager.Sender) sagamanager.Sender // optional wrapper
 }
 
 // run runs the worker until ctx is cancelled.
@@ -67,14 +67,14 @@ func (w worker) run(ctx context.Context) error {
 	}
 	defer store.Close()
 	b := ordersBus(store, w.forgetful, afterExecution(w.reached))
-	sender := saga.Sender(dispatch.ForSagas(b, store.Outbox()))
+	sender := sagamanager.Sender(dispatch.ForSagas(b, store.Outbox()))
 	if w.sender != nil {
 		sender = w.sender(sender)
 	}
 	logger := slog.New(slog.NewTextHandler(w.logs, nil))
 	runs := []func(context.Context) error{store.Run}
 	for range w.managers {
-		m, err := saga.NewManager(pool, store.Log(), sender, saga.Config{
+		m, err := sagamanager.New(pool, store.Log(), sender, sagamanager.Config{
 			Lease: tortureLease, Poll: 200 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 100 * time.Millisecond,
 			Wake: store.Wake, Logger: logger,
 		}, orderSaga)

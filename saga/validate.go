@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // validator collects the errors in a definition, and the command types that it declares.
@@ -53,11 +52,14 @@ func (c *validator) definition(parts flow.Parts, diagram func() string) *definit
 		c.asked = append(c.asked, m.startQuestions()...)
 		c.asked = append(c.asked, earlierQuestions(parts.Routing)...)
 	}
+	if process, ok := parts.Machine.(*processMachine); ok {
+		parts.PathOf = process.pathOf
+	}
 	parts.Questions = c.asked
 	if len(c.errs) == 0 {
 		parts.Outline = outlineOf(parts.Machine)
 	}
-	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.errs...), diagram: diagram}
+	return &definition{name: c.saga, version: c.version, Parts: parts, Err: errors.Join(c.errs...), diagram: diagram}
 }
 
 // checkCommon checks the name, version and catalog, which every definition has.
@@ -205,68 +207,5 @@ func checkRetry(c *validator, step, field string, r Retry) {
 func checkDuration(c *validator, step, field string, d time.Duration) {
 	if d < 0 {
 		c.addError(step, "use a positive duration, or leave it out", "field %s: %v is negative", field, d)
-	}
-}
-
-// groupByName returns the names of the valid definitions in their given order, and the versions of each, oldest first.
-func groupByName(errs *service.ConfigErrors, definitions []Definition) (names []string, versions map[string][]flow.Parts) {
-	versions = map[string][]flow.Parts{}
-	for i, d := range definitions {
-		if d == nil {
-			errs.Addf("definition %d is nil: pass the result of Define, After or NewReactor", i+1)
-			continue
-		}
-		parts, err := d.Parts()
-		if err != nil {
-			errs.Add(err)
-			continue
-		}
-		name := d.Name()
-		if versions[name] == nil {
-			names = append(names, name)
-		}
-		versions[name] = append(versions[name], parts)
-		slices.SortStableFunc(versions[name], func(a, b flow.Parts) int { return a.Version() - b.Version() })
-	}
-	return names, versions
-}
-
-// checkVersions checks that the versions of a saga can run together, and that the sender knows their commands.
-func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Parts, sender Sender) {
-	for n, v := range versions {
-		c := validator{saga: name, version: v.Version()}
-		pathOf := func(step string) string { return step }
-		if process, ok := v.Machine.(*processMachine); ok {
-			pathOf = process.pathOf
-		}
-		switch previous := versions[max(n-1, 0)]; {
-		case n == 0:
-		case previous.Reactor != nil || v.Reactor != nil || previous.Version() == v.Version():
-			c.addError("", "change the name or version of one of them", "another definition has the same name and version")
-		case previous.Machine.Kind() != v.Machine.Kind():
-			c.addError("", "give one of them another name: a new version may change the state type, but not the kind",
-				"its kind is %q, but the kind of version %d is %q", v.Machine.Kind(), previous.Version(), previous.Machine.Kind())
-		}
-		if sender, ok := sender.(flow.CommandChecker); ok {
-			for _, s := range v.Sends {
-				if sender.Knows(s.Payload) != nil {
-					c.addError(pathOf(s.Step), "register one first with daybook.Command or bus.Handle", "field %s sends %s, which has no handler", s.Field, s.Payload)
-				}
-			}
-		}
-		c.checkEffects(v, sender)
-		if sender, ok := sender.(flow.ResultChecker); ok {
-			for _, s := range v.Sends {
-				if s.Result != nil {
-					c.checkDeclaredResult(pathOf(s.Step), s, sender.ResultOf(s.Payload))
-				}
-			}
-		}
-		for _, call := range v.Calls {
-			if sender, ok := sender.(flow.CallChecker); ok && !sender.HandlesCall(call.Type) {
-				c.addError(pathOf(call.Step), "pass the definition to commands.HandleCalls first", "field %s is a call, which has no handler", call.Field)
-			}
-		}
-		errs.Add(errors.Join(c.errs...))
 	}
 }

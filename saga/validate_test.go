@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -85,7 +87,7 @@ func TestValidateProcess(t *testing.T) {
 				t.Errorf("want %q in %q", want, err)
 			}
 		}
-		if _, err := d.Parts(); err == nil {
+		if _, err := flow.PartsOf(d); err == nil {
 			t.Errorf("%v: Parts returned no error", test.texts)
 		}
 	}
@@ -201,7 +203,7 @@ func TestValidateVersions(t *testing.T) {
 		"another definition has the same name and version":                                                                       checkoutDefinition,
 		"": saga.Define(other), // only the state type differs
 	} {
-		_, err := saga.NewManager(nil, nil, nil, saga.Config{}, checkoutDefinition, d)
+		_, err := sagamanager.New(nil, nil, nil, sagamanager.Config{}, checkoutDefinition, d)
 		fault := (*saga.DefinitionError)(nil)
 		if found := errors.As(err, &fault); found != (text != "") || !strings.Contains(err.Error(), text) {
 			t.Errorf("want %q, got %v", text, err)

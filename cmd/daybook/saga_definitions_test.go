@@ -3,9 +3,9 @@ package main
 import (
 	"testing"
 
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -15,7 +15,7 @@ func TestWithdrawSagaVersion(t *testing.T) {
 	t.Parallel()
 	d := newParcelFixture(t)
 	d.startDispatcher()
-	if err := saga.Install(t.Context(), d.pool, deliveriesVersion(2)); err != nil {
+	if err := sagamanager.Install(t.Context(), d.pool, deliveriesVersion(2)); err != nil {
 		t.Fatal(err)
 	}
 	d.startManager()
@@ -35,7 +35,7 @@ func TestWithdrawSagaVersion(t *testing.T) {
 func TestRetireSaga(t *testing.T) {
 	t.Parallel()
 	d := newParcelFixture(t)
-	livetest.Check(t, saga.Install(t.Context(), d.pool, deliveriesVersion(1)))
+	livetest.Check(t, sagamanager.Install(t.Context(), d.pool, deliveriesVersion(1)))
 	d.wantError(1, "--reason is missing", "retire", "delivery")
 	d.wantError(exitRefused, `no saga "none" is installed`, "retire", "none", "--reason", "x")
 	wantContains(t, d.run("retire", "delivery", "--reason", "removed", "--actor", "ann"), "delivery is retired")

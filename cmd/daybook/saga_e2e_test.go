@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -91,7 +92,7 @@ func newParcelFixture(t *testing.T) *parcelFixture {
 	t.Helper()
 	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
-	if err := saga.Install(t.Context(), pool, deliveries()); err != nil {
+	if err := sagamanager.Install(t.Context(), pool, deliveries()); err != nil {
 		t.Fatal(err)
 	}
 	return &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: pgtest.URL(pool)}, store: store}
@@ -117,8 +118,8 @@ func (d *parcelFixture) startDispatcher() (stop func()) {
 
 func (d *parcelFixture) startManager() (stop func()) {
 	d.t.Helper()
-	manager, err := saga.NewManager(d.pool, d.store.Log(), dispatch.ForSagas(d.bus(), d.store.Outbox()),
-		saga.Config{Poll: 20 * time.Millisecond, Wake: d.store.Wake}, deliveries())
+	manager, err := sagamanager.New(d.pool, d.store.Log(), dispatch.ForSagas(d.bus(), d.store.Outbox()),
+		sagamanager.Config{Poll: 20 * time.Millisecond, Wake: d.store.Wake}, deliveries())
 	if err != nil {
 		d.t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -116,7 +117,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 	b := &faults{}
 	b.Store(true)
 	definitions := b.definitions()
-	if err := saga.Install(t.Context(), pool, definitions...); err != nil {
+	if err := sagamanager.Install(t.Context(), pool, definitions...); err != nil {
 		t.Fatal(err)
 	}
 	commandBus := b.bus(store)
@@ -125,7 +126,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 		t.Fatal(err)
 	}
 	stopDispatcher := livetest.Start(t, dispatcher.Run)
-	manager, err := saga.NewManager(pool, store.Log(), dispatch.ForSagas(commandBus, store.Outbox()), saga.Config{
+	manager, err := sagamanager.New(pool, store.Log(), dispatch.ForSagas(commandBus, store.Outbox()), sagamanager.Config{
 		Poll: 10 * time.Millisecond, RetryBase: time.Millisecond, RetryCap: 2 * time.Millisecond, Attempts: 2, Wake: store.Wake, Logger: slog.New(slog.DiscardHandler),
 	}, definitions...)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -254,8 +255,8 @@ func testSagas(s service) {
 			Succeeded: []saga.Answer[reserve]{saga.OnKey(orderID, func(r reserve, _ saga.Event[delivered]) reserve { return r })},
 		}},
 	})
-	check(s.T, saga.Install(s.Context(), s.pool, definition))
-	manager, err := saga.NewManager(s.pool, s.store.Log(), dispatch.ForSagas(b, s.store.Outbox()), saga.Config{Wake: s.store.Wake}, definition)
+	check(s.T, sagamanager.Install(s.Context(), s.pool, definition))
+	manager, err := sagamanager.New(s.pool, s.store.Log(), dispatch.ForSagas(b, s.store.Outbox()), sagamanager.Config{Wake: s.store.Wake}, definition)
 	check(s.T, err)
 	background(s.T, manager.Run)
 	dispatcher, err := dispatch.NewDispatcher(s.pool, dispatch.Local(s.store.Outbox()), b, dispatch.Config{Wake: s.store.Wake})

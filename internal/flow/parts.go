@@ -25,6 +25,28 @@ type Parts struct {
 	Questions  []Question
 	// IgnoresRefusals is set for a reactor that takes the refusal of any of its commands for a normal result.
 	IgnoresRefusals bool
+	// PathOf returns the path of a step of a process, as errors show it. It is nil for the other kinds.
+	PathOf func(step string) string
+}
+
+// Definition is what a saga.Definition gives Daybook's packages. A type implements it by embedding a [Compiled].
+type Definition interface{ compiled() Compiled }
+
+// Compiled is the result of compiling a definition.
+type Compiled struct {
+	Parts Parts
+	Err   error // the mistakes in the definition
+}
+
+func (c Compiled) compiled() Compiled { return c }
+
+// PartsOf returns a definition in the form that a manager runs, or its mistakes.
+func PartsOf(d Definition) (Parts, error) {
+	c := d.compiled()
+	if c.Err != nil {
+		return Parts{}, c.Err
+	}
+	return c.Parts, nil
 }
 
 // Start is the position from which a saga reads when it is first installed.

@@ -13,11 +13,6 @@ type CommandChecker interface {
 	Knows(payload reflect.Type) error
 }
 
-// CallChecker is implemented by a saga.Sender that can tell at start-up whether a [Call] has a handler.
-type CallChecker interface {
-	HandlesCall(commandType string) bool
-}
-
 // EffectChecker is implemented by a saga.Sender that can tell at start-up which commands may have undeclared effects.
 type EffectChecker interface {
 	// Undeclared returns the wire names of the types that have a handler of their own and lack bus.CallsOut.

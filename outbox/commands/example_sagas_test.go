@@ -10,11 +10,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/outbox/commands"
-	"github.com/daybook-go/daybook/saga"
 )
 
-var _ saga.Sender = (*dispatch.SagaSender)(nil)
+var _ sagamanager.Sender = (*dispatch.SagaSender)(nil)
 
 // Bonus is a command that pays money into the account that it is addressed to.
 type Bonus struct{ Cents int64 }
@@ -36,7 +36,7 @@ func ExampleForSagas() {
 			return err
 		}
 		fmt.Println(c.Type, "for", c.Target)
-		fmt.Println("replies arrive on", saga.ReplyTopic("welcome"), "of schema", sender.Schema())
+		fmt.Println("replies arrive on", sagamanager.ReplyTopic("welcome"), "of schema", sender.Schema())
 		return nil
 	})
 	// Output:

@@ -16,20 +16,20 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/saga/runtime"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/staging"
-	"github.com/daybook-go/daybook/saga"
 )
 
-// faultySender is a [saga.Sender] that duplicates or withholds commands, as the run's disturbance requires.
+// faultySender is a [sagamanager.Sender] that duplicates or withholds commands, as the run's disturbance requires.
 type faultySender struct {
 	r     *crashRun
 	inner atomic.Pointer[dispatch.SagaSender] // of the current manager process
 }
 
 var (
-	_ saga.Sender           = (*faultySender)(nil)
+	_ sagamanager.Sender    = (*faultySender)(nil)
 	_ flow.EffectChecker    = (*faultySender)(nil)
 	_ runtime.StagingSender = (*faultySender)(nil)
 	_ runtime.StagingSender = (*dispatch.SagaSender)(nil)
@@ -51,7 +51,7 @@ func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (fl
 	return fs.inner.Load().Prepare(ctx, to, payload)
 }
 
-func (fs *faultySender) Replies(name string) (saga.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
+func (fs *faultySender) Replies(name string) (sagamanager.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
 	source, decode, err := fs.inner.Load().Replies(name)
 	return fs.r.delaySource(source, repliesConsumer), decode, err
 }
@@ -83,7 +83,7 @@ const (
 
 // delaySource wraps the source of the slow consumer. Before each page, that consumer then waits up to maxDelay for the
 // other one to catch up.
-func (r *crashRun) delaySource(s saga.Source, consumer string) saga.Source {
+func (r *crashRun) delaySource(s sagamanager.Source, consumer string) sagamanager.Source {
 	if r.fault.slowConsumer != consumer {
 		return s
 	}
@@ -97,7 +97,7 @@ func (r *crashRun) delaySource(s saga.Source, consumer string) saga.Source {
 }
 
 type delayedSource struct {
-	saga.Source
+	sagamanager.Source
 	wait func(context.Context)
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/saga/runtime"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -90,10 +91,9 @@ func (r *crashRun) run() result {
 	if r.scenario.Define != nil {
 		r.def = r.scenario.Define(r.world)
 	}
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	r.parts, err = r.def.Parts()
+	r.parts, err = flow.PartsOf(r.def)
 	r.must("define the saga", err)
-	r.must("install the saga", saga.Install(ctx, r.world.Pool, r.def))
+	r.must("install the saga", sagamanager.Install(ctx, r.world.Pool, r.def))
 	r.sender = &faultySender{r: r}
 
 	early := r.fault.cancelAt == atStart || r.fault.waitFault == answerEarly
@@ -174,7 +174,7 @@ func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 	if r.fault.local {
 		budget = runTimeout
 	}
-	m, err := saga.NewManager(pool, r.delaySource(r.world.Store.Log(), eventsConsumer), probedSender{r.sender, ctx}, saga.Config{
+	m, err := sagamanager.New(pool, r.delaySource(r.world.Store.Log(), eventsConsumer), probedSender{r.sender, ctx}, sagamanager.Config{
 		Lease: r.lease(), Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
 		Clock: r.now, Wake: r.world.Store.Wake, LocalBudget: budget,
 	}, r.def)

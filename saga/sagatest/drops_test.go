@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
@@ -74,8 +75,7 @@ func TestEarlierAnswersCountOnlyAsDeclared(t *testing.T) {
 	wantOutput(t, "undeclared", failureOutput(t, remind(0), func(s scenario) { s.Given(seen{"1"}, given{}) }), "stuck", ".Earlier(saga.CountEarlier)")
 	wantOutput(t, "invalid", failureOutput(t, remind(7), func(scenario) {}), "has Earlier(7)")
 	for earlier, want := range map[saga.EarlierAnswers]bool{0: true, saga.IgnoreEarlier: false} {
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		parts, err := remind(earlier).Parts()
+		parts, err := flow.PartsOf(remind(earlier))
 		if asked := strings.Contains(fmt.Sprint(parts.Questions), "preceded the start event"); err != nil || asked != want {
 			t.Errorf("Earlier(%d): got the questions %+v and %v", earlier, parts.Questions, err)
 		}

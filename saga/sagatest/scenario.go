@@ -57,8 +57,7 @@ type Scenario struct {
 // For returns a scenario in which no instance has started yet. An invalid definition fails the test.
 func For(t testing.TB, def saga.Definition) *Scenario {
 	t.Helper()
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	parts, err := def.Parts()
+	parts, err := flow.PartsOf(def)
 	if err != nil {
 		t.Fatalf("sagatest: invalid definition:\n%v", err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -199,7 +200,7 @@ func (f follower) startSagas(ctx context.Context, pool *pgxpool.Pool, head event
 	for name, definitions := range f.Program.SagaVersions() {
 		i := slices.IndexFunc(installed, func(s admin.Installed) bool { return s.Name == name })
 		if i < 0 {
-			err = saga.Schema(f.Schema).Install(ctx, pool, withDefaultStart(definitions)...)
+			err = sagamanager.Schema(f.Schema).Install(ctx, pool, withDefaultStart(definitions)...)
 		} else if installed[i].Retired {
 			err = Revive(ctx, pool, f.Schema, name, head)
 		}
@@ -219,8 +220,7 @@ func (f follower) startSagas(ctx context.Context, pool *pgxpool.Pool, head event
 // withDefaultStart makes the versions of a saga start from now, unless one of them declares its start.
 func withDefaultStart(definitions []saga.Definition) (started []saga.Definition) {
 	for _, d := range definitions {
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		if parts, _ := d.Parts(); parts.Start == flow.FromBeginning { // validated with the wiring
+		if parts, _ := flow.PartsOf(d); parts.Start == flow.FromBeginning { // validated with the wiring
 			return definitions
 		}
 		started = append(started, saga.FromNow(d))

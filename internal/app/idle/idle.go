@@ -18,11 +18,11 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/outbox/deadletter"
-	"github.com/daybook-go/daybook/saga"
 )
 
 // Workload says which work belongs to a program, and where its progress is read.
@@ -37,7 +37,7 @@ type Workload struct {
 	Tags             tagadmin.Admin
 
 	// These workers need not run in this process. Each is nil if nothing is registered for it.
-	Sagas      *saga.Manager
+	Sagas      *sagamanager.Manager
 	Dispatcher *dispatch.Dispatcher
 	Schedules  *scheduler.Runner
 }

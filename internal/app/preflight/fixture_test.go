@@ -126,7 +126,7 @@ func (f *fixture) install(options ...option) *Checker {
 	livetest.Check(f, err)
 	livetest.Check(f, program.Tags(f.Pool, "daybook").Install(f.Context()))
 	livetest.Check(f, projection.Install(f.Context(), f.Pool, program.Projections()...))
-	livetest.Check(f, program.InstallSagas(f.Context(), f.Pool, "daybook", false))
+	livetest.Check(f, program.InstallSagas(f.Context(), f.Pool, "daybook", nil, false))
 	livetest.Check(f, record())
 	return c
 }

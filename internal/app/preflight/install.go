@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/saga"
 )
 
 // checkAllStored refuses code that would lose or misread stored data, however long the scan takes.
@@ -28,7 +28,7 @@ func checkStoredAtStart(ctx context.Context, in input, out *outcome) (err error)
 
 // checkSagaInstall refuses the sagas that cannot be installed.
 func checkSagaInstall(ctx context.Context, in input, _ *outcome) error {
-	return in.Program.InstallSagas(ctx, in.Pool, in.Schema, true)
+	return in.Program.InstallSagas(ctx, in.Pool, in.Schema, in.Accept, true)
 }
 
 // checkProjectionShapes refuses each projection that has changed without a new version.
@@ -62,7 +62,7 @@ func checkInstalled(ctx context.Context, in input, _ *outcome) error {
 		return err
 	}
 	for _, d := range in.Program.Sagas {
-		if !slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Consumer == saga.ReplyTopic(d.Name()) }) {
+		if !slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Consumer == sagamanager.ReplyTopic(d.Name()) }) {
 			errs = append(errs, fmt.Errorf("saga %q is not installed: call App.Migrate first", d.Name()))
 		}
 	}

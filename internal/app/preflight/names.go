@@ -81,7 +81,7 @@ func (rel Release) eventReaders() map[string]shapecheck.Reader {
 		add(names.Projection, r)
 	}
 	for _, d := range rel.Program.Sagas {
-		if parts, err := d.Parts(); err == nil && parts.Reactor != nil {
+		if parts, err := flow.PartsOf(d); err == nil && parts.Reactor != nil {
 			add(names.Saga, shapecheck.Reader{Kind: "reactor", Name: d.Name(), Types: parts.Types()})
 		} else if err == nil {
 			add(names.Saga, shapecheck.Reader{Kind: "saga", Name: d.Name(), Types: parts.Types()})
@@ -98,7 +98,7 @@ func (rel Release) sagaOutlines() map[string]flow.Outline {
 	outlines := map[string]flow.Outline{}
 	for _, d := range rel.Program.Sagas {
 		key := string(names.Saga) + " " + d.Name()
-		if parts, err := d.Parts(); err == nil && parts.Outline.Version > outlines[key].Version {
+		if parts, err := flow.PartsOf(d); err == nil && parts.Outline.Version > outlines[key].Version {
 			outlines[key] = parts.Outline
 		}
 	}

@@ -79,8 +79,7 @@ func (rel Release) commandChange(commandType string, gone bool) string {
 }
 
 func hasCall(d saga.Definition, name string) bool {
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	parts, _ := d.Parts()
+	parts, _ := flow.PartsOf(d)
 	return slices.ContainsFunc(parts.Calls, func(c flow.Call) bool {
 		_, call, _ := queue.SplitCall(c.Type)
 		return call == name
@@ -91,7 +90,6 @@ func hasCall(d saga.Definition, name string) bool {
 func (rel Release) sends(d saga.Definition, commandType string) bool {
 	//lint:ignore SA1019 StoredTypes is deprecated only for applications.
 	chain := rel.Bus.StoredTypes()[commandType]
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	parts, _ := d.Parts()
+	parts, _ := flow.PartsOf(d)
 	return chain != nil && slices.ContainsFunc(parts.Sends, func(s flow.Send) bool { return s.Payload == chain.GoType() })
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -51,8 +52,7 @@ func unregisteredFinding(name string) Finding {
 func versionFindings(ctx context.Context, in input) (found []Finding, _ error) {
 	registered := map[string][]int{}
 	for _, d := range in.Program.Sagas {
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		if parts, _ := d.Parts(); parts.Machine != nil { // a reactor has no instances
+		if parts, _ := flow.PartsOf(d); parts.Machine != nil { // a reactor has no instances
 			registered[d.Name()] = append(registered[d.Name()], d.Version())
 		}
 	}

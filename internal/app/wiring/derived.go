@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
 	"github.com/daybook-go/daybook/internal/readmodel/eventtable"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/saga"
 )
 
 // InspectAll returns the untyped forms of projections.
@@ -65,7 +65,7 @@ func (w *Program) OpenKeys(ctx context.Context, pool *pgxpool.Pool, cfg privacy.
 }
 
 // InstallSagas installs the sagas. With dryRun, it only returns the reasons not to.
-func (w *Program) InstallSagas(ctx context.Context, pool *pgxpool.Pool, schema string, dryRun bool) error {
-	cfg := saga.InstallConfig{RequireStart: true, RefuseRename: true, DryRun: dryRun}
-	return saga.Schema(schema).InstallWith(ctx, pool, cfg, w.Sagas...)
+func (w *Program) InstallSagas(ctx context.Context, pool *pgxpool.Pool, schema string, accept []string, dryRun bool) error {
+	cfg := sagamanager.InstallConfig{RequireStart: true, RefuseRename: true, Accept: accept, DryRun: dryRun}
+	return sagamanager.Schema(schema).InstallWith(ctx, pool, cfg, w.Sagas...)
 }

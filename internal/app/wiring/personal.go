@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -58,8 +59,7 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 		if IsNil(d) {
 			continue
 		}
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		if parts, err := d.Parts(); err == nil {
+		if parts, err := flow.PartsOf(d); err == nil {
 			read := personalTypes(parts.Events, parts.Types())
 			for _, call := range parts.Calls {
 				if call.Result != nil {

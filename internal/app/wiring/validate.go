@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 )
 
 // Validate returns the mistakes of single registrations, and those that show only when all are known.
@@ -45,8 +46,7 @@ func (w *Program) checkEventNames() error {
 		if IsNil(d) {
 			continue // the manager reports nil and invalid definitions
 		}
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		if parts, err := d.Parts(); err == nil {
+		if parts, err := flow.PartsOf(d); err == nil {
 			errs = append(errs, w.checkCatalog("saga", d.Name(), parts.Events)...)
 		}
 	}

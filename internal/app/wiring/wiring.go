@@ -102,8 +102,7 @@ func (w *Program) CheckSagaHasState(name string) error {
 	if n < 0 {
 		return errors.New("no saga has that name: pass the Name of a definition, and register it with App.Sagas in this process too")
 	}
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	parts, err := w.Sagas[n].Parts()
+	parts, err := flow.PartsOf(w.Sagas[n])
 	if err == nil && parts.State == nil {
 		return errors.New("a reactor or a delayed command has no state: pass the name of a Process or a Flow")
 	}
@@ -123,8 +122,7 @@ func (w *Program) SagaVersions() map[string][]saga.Definition {
 func (w *Program) SagaParts() []flow.Parts {
 	all := make([]flow.Parts, len(w.Sagas))
 	for n, d := range w.Sagas {
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		all[n], _ = d.Parts()
+		all[n], _ = flow.PartsOf(d)
 	}
 	return all
 }

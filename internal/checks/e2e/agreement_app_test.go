@@ -200,8 +200,7 @@ func (a *errandApp) observe() {
 			in.ref.Run = run
 			in.commands = nil
 		}
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		parts, invalid := in.definition.Parts()
+		parts, invalid := flow.PartsOf(in.definition)
 		var restored flow.Instance
 		err := errors.Join(invalid, parts.Machine.Restore(&restored, data, contentType, progress))
 		in.ref.Salt = uuid.MustParse(restored.Extra[flow.SaltExtra])

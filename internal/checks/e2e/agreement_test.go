@@ -286,8 +286,7 @@ func (a *errandApp) replay(in *errandInstance) {
 }
 
 func (a *errandApp) expect(s *sagatest.Scenario, in *errandInstance, input errandInput) {
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	parts, err := in.definition.Parts()
+	parts, err := flow.PartsOf(in.definition)
 	a.must(err)
 	o := input.outcome
 	var executed []any

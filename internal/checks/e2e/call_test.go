@@ -327,28 +327,15 @@ func TestSendChangedToCallIsReported(t *testing.T) {
 	apptest.WantError(t, err, "saga-steps-changed", "between Send and Call")
 }
 
-func TestCallsNeedHandlersWithoutApp(t *testing.T) {
-	testscale.Long(t)
+func TestCallsRefuseStrangersAndOptions(t *testing.T) {
 	t.Parallel()
 	var calls callLog[signup]
 	def := signupSaga(saga.Step[signup]{Name: "admit", Do: saga.Call(calls.record, nil), Pivot: true})
-	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { daybook.Aggregate(app, CustomerType) })
-	store, err := app.Open(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
 	b := bus.New(bus.Config{})
-	newManager := func() error {
-		_, err := saga.NewManager(app.Pool, store.Log(), dispatch.ForSagas(b, store.Outbox()), saga.Config{}, def)
-		return err
-	}
-	if err := newManager(); err == nil || !strings.Contains(err.Error(), "commands.HandleCalls") {
-		t.Errorf("got %v, want an error with the remedy", err)
-	}
-	if err := errors.Join(dispatch.HandleCalls(b, def), newManager()); err != nil {
+	if err := dispatch.HandleCalls(b, def); err != nil {
 		t.Fatal(err)
 	}
-	_, err = b.Dispatch(t.Context(), bus.Command{Type: "saga.signup.v1.admit", Target: uuid.NewString(), Payload: signup{}})
+	_, err := b.Dispatch(t.Context(), bus.Command{Type: "saga.signup.v1.admit", Target: uuid.NewString(), Payload: signup{}})
 	if states, _ := calls.all(); !errors.As(err, new(*bus.InvalidCommandError)) || len(states) > 0 {
 		t.Errorf("got %v and %d calls for a command that no saga sent, want it rejected", err, len(states))
 	}

@@ -31,6 +31,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -139,7 +140,7 @@ func errorsByStatus() map[int]map[string]error {
 			"projection.ShapeError":             &projection.ShapeError{},
 			"projection.ShutdownError":          &projection.ShutdownError{},
 			"saga.DefinitionError":              &saga.DefinitionError{},
-			"saga.NotInstalledError":            &saga.NotInstalledError{},
+			"saga.NotInstalledError":            &sagamanager.NotInstalledError{},
 			"saga/schedule.ErrLost":             schedule.ErrLost,
 		},
 		503: {

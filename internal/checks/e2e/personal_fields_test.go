@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -289,8 +290,7 @@ func TestEncryptedSagaSurvivesCrashes(t *testing.T) {
 
 func TestSagaStateIsNotRewrittenWithoutItsTags(t *testing.T) {
 	type untagged struct{ Member, Email string }
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	parts, err := greetingSaga(func(e memberJoined) untagged { return untagged(e) }, func(s untagged) greetMember { return greetMember(s) }).Parts()
+	parts, err := flow.PartsOf(greetingSaga(func(e memberJoined) untagged { return untagged(e) }, func(s untagged) greetMember { return greetMember(s) }))
 	livetest.Check(t, err)
 	state, err := joinEvents.Encode(memberJoined(annJoins))
 	livetest.Check(t, err)

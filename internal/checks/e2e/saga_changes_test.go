@@ -61,6 +61,21 @@ func wantPayments(t *testing.T, pool *pgxpool.Pool, want string) {
 	}
 }
 
+func TestSagaOfAnotherApplicationIsAcceptedByName(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := pgtest.New(t)
+	livetest.Check(t, apptest.New(t, pool, apptest.WithSagas(payOnPlaced("theirs"))).Migrate(t.Context()))
+	migrate := func(accept string) error {
+		app := daybook.New(pool, daybook.Config{Accept: []string{accept}})
+		defer app.Close()
+		apptest.WithSagas(payOnPlaced("ours"))(app)
+		return app.Migrate(t.Context())
+	}
+	apptest.WantError(t, migrate("renamed-saga:other"), `add "renamed-saga:theirs" to Config.Accept`)
+	livetest.Check(t, migrate("renamed-saga:theirs"))
+}
+
 func TestRenamedSagaIsRefusedUntilTheOldOneIsRetired(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -337,8 +338,8 @@ func TestSagasMoveWithTheirTenant(t *testing.T) {
 		livetest.Exec(t, to.pool, `CREATE FUNCTION moved() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.flags := NEW.flags | (1 << 25); RETURN NEW; END $$;
 CREATE TRIGGER moved BEFORE INSERT ON daybook.events FOR EACH ROW WHEN (NEW.stream_id = 'order-acme/old') EXECUTE FUNCTION moved()`)
 		place(acme, to, "old")
-		check := saga.InstallConfig{RequireStart: true, DryRun: true}
-		livetest.Check(t, saga.Schema("").InstallWith(t.Context(), to.pool, check, apptest.CheckoutSaga("new", 1)))
+		check := sagamanager.InstallConfig{RequireStart: true, DryRun: true}
+		livetest.Check(t, sagamanager.Schema("").InstallWith(t.Context(), to.pool, check, apptest.CheckoutSaga("new", 1)))
 		place(acme, to, "42")
 		livetest.Until(t, to.pool, "the second run ends", `SELECT EXISTS (SELECT FROM daybook.sagas WHERE key = 'acme/42' AND run = 2 AND state = 'completed')`)
 		if n := to.rowsWith(t, "acme/old"); n != 0 {

@@ -202,11 +202,10 @@ func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 }
 
 func roundTripSaga[T any](f *Fixture, v T) (got T, err error) {
-	//lint:ignore SA1019 Parts is deprecated only for applications.
-	parts, err := saga.Define(saga.Process[T]{
+	parts, err := flow.PartsOf(saga.Define(saga.Process[T]{
 		Name: "value", Version: 1, Events: ticks, Start: saga.StartOn(func(saga.Event[tick]) T { return v }),
 		Steps: []saga.Step[T]{{Name: "tick", NothingToUndo: "no effect", Do: saga.Send(func(T) (string, tick) { return "a", tick{} })}},
-	}).Parts()
+	}))
 	if err != nil {
 		return got, err
 	}

@@ -20,13 +20,13 @@ import (
 // itself.
 //
 // Each function handles a command type such as "saga.checkout.v1.charge", and passes through the middleware of b.
-func HandleCalls[D interface{ Parts() (flow.Parts, error) }](b *bus.Bus, definitions ...D) error {
+func HandleCalls[D flow.Definition](b *bus.Bus, definitions ...D) error {
 	var errs []error
 	for n, d := range definitions {
 		if b == nil || any(d) == nil {
 			return fmt.Errorf("commands: handle calls: the bus or definition %d is nil: pass the results of bus.New and saga.Define", n+1)
 		}
-		parts, err := d.Parts()
+		parts, err := flow.PartsOf(d)
 		errs = append(errs, err)
 		for _, call := range parts.Calls {
 			//lint:ignore SA1019 HandleCall is deprecated only for applications.
@@ -79,12 +79,6 @@ func callHandler(call flow.Call) bus.Handler {
 		return bus.Reply{Result: result}, nil // a success, even if the result cannot be stored
 	}
 }
-
-// HandlesCall reports whether [HandleCalls] has registered a command type. saga.NewManager calls it for every function
-// that its definitions declare.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
-func (s *SagaSender) HandlesCall(commandType string) bool { return s.bus.RouteInfo(commandType).Call }
 
 // prepareCall returns the command of a call. Its target holds the call's idempotency key. Providers store that key, so
 // its derivation must not change.

@@ -53,7 +53,6 @@ var (
 	_ flow.CommandChecker  = (*SagaSender)(nil)
 	_ flow.StoreIdentifier = (*SagaSender)(nil)
 	_ flow.EffectChecker   = (*SagaSender)(nil)
-	_ flow.CallChecker     = (*SagaSender)(nil)
 )
 
 // ForSagas returns the sender for a saga manager. b encodes the commands, so register every type that the sagas send

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -23,7 +24,6 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
-	"github.com/daybook-go/daybook/saga"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -187,7 +187,7 @@ func TestWaitsAskForProgress(t *testing.T) {
 	livetest.Check(t, admin.New(s.pool, "").StartVerify(ctx, "second"))
 	s.wantAsked(t, "second")
 
-	livetest.Check(t, saga.Install(ctx, s.owner, apptest.Checkout))
+	livetest.Check(t, sagamanager.Install(ctx, s.owner, apptest.Checkout))
 	s.rest(t)
 	livetest.Check(t, sagaadmin.Operator{DB: s.pool, Actor: "ann", Reason: "test"}.Retire(ctx, "checkout"))
 	s.wantAsked(t, "saga-checkout "+registry.SagaReplies("checkout"))
