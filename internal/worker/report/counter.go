@@ -33,7 +33,8 @@ var errUndescribed = errors.New("the error is not known")
 // epoch is the start of slot 0. Measuring from it uses the monotonic clock.
 var epoch = time.Now()
 
-func slotNumber(t time.Time) int64 { return int64(t.Sub(epoch) / slotLength) }
+// slotNumber returns the slot of t. The clock of testing/synctest precedes the epoch, and counts as slot 0.
+func slotNumber(t time.Time) int64 { return max(0, int64(t.Sub(epoch)/slotLength)) }
 
 // slot holds the endings of ten seconds, and the number of calls that began in them and are still running.
 type slot struct {

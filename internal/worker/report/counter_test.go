@@ -146,3 +146,17 @@ func TestResultsAreBounded(t *testing.T) {
 		t.Errorf("got %d counters and %d results, the first %+v; want both bounded, and the fault first", len(r.tally.counters), len(all), first)
 	}
 }
+
+// An application's test may read a view under testing/synctest, whose clock begins in the year 2000.
+func TestCounterTakesATimeBeforeTheStartOfTheProcess(t *testing.T) {
+	t.Parallel()
+	var c counter
+	then := epoch.Add(-time.Minute)
+	c.begin(then)
+	if c.slots[0].running != 1 {
+		t.Errorf("%d calls run, want 1", c.slots[0].running)
+	}
+	if c.end(then, then, Uncounted, nil); c.slots[0].running != 0 || c.ancient != 0 {
+		t.Errorf("%d recent and %d ancient calls run, want none", c.slots[0].running, c.ancient)
+	}
+}
