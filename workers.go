@@ -1,6 +1,7 @@
 package daybook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -12,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/speedups"
+	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
@@ -63,13 +65,18 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		}
 	}
 
+	// subscribe returns nil if the subscription is invalid. catchUp is nil unless the topic carries the whole log.
+	subscribe := func(s *wiring.Subscription, catchUp projection.Source) *outbox.Subscription {
+		config := s.Config
+		config.CatchUp = catchUp
+		topic, err := outbox.NewSubscription(from.outbox(), s.Broker, config)
+		errs = append(errs, err)
+		s.Active.Store(topic)
+		return topic
+	}
 	events, queued := from.log, dispatch.Local(from.outbox())
 	if s := w.EventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
-		config := s.Config
-		config.CatchUp = from.log()
-		topic, err := outbox.NewSubscription(from.outbox(), s.Broker, config)
-		if errs = append(errs, err); err == nil {
-			s.Active.Store(topic)
+		if topic := subscribe(s, from.log()); topic != nil {
 			events = func() projection.Source { return topic }
 		}
 	}
@@ -77,10 +84,14 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	if s := w.CommandTopic; s == nil {
 		cfg.Relay.LocalTopics = append(cfg.Relay.LocalTopics, commands.Topic)
 	} else if cfg.hasRole(Sagas) {
-		topic, err := outbox.NewSubscription(from.outbox(), s.Broker, s.Config)
-		if errs = append(errs, err); err == nil {
-			s.Active.Store(topic)
+		if topic := subscribe(s, s.Config.CatchUp); topic != nil {
 			queued = topic
+		}
+	}
+	ownTopics := map[*wiring.Subscription]*outbox.Subscription{}
+	for _, s := range w.ProjectionTopics {
+		if cfg.hasRole(Projections) {
+			ownTopics[s] = subscribe(s, nil)
 		}
 	}
 
@@ -102,14 +113,17 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		add(Sagas, dispatcher, err)
 		all.dispatcher = dispatcher
 	}
-	cfg.Projections.Inline = slices.Concat(cfg.Projections.Inline, w.Inline)
-	cfg.Projections.Mirrors = w.Mirrors
-	if len(w.Projections()) > 0 {
-		runner, err := projection.NewRunner(a.pool, events(), cfg.Projections, w.Async...)
+	for _, r := range w.Runners() {
+		config, source := *cmp.Or(r.Settings, &cfg.Projections), events()
+		config.Inline, config.Mirrors = r.Inline, r.Mirrors
+		if topic := ownTopics[r.Topic]; topic != nil {
+			source = topic
+		}
+		runner, err := projection.NewRunner(a.pool, source, config, r.Async...)
 		add(Projections, runner, err)
 	}
-	if w.Broker != nil {
-		relay, err := outbox.NewRelay(a.pool, from.outbox(), w.Broker, cfg.Relay)
+	if len(w.Brokers.Brokers) > 0 {
+		relay, err := outbox.NewRelay(a.pool, from.outbox(), w.Brokers, cfg.Relay)
 		add(Messaging, relay, err)
 	}
 	return all, errors.Join(errs...)

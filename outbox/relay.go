@@ -83,7 +83,7 @@ type Relay struct {
 	pool      *pgxpool.Pool
 	rows      Rows
 	publisher message.Publisher
-	maxBatch  int // 0 if the publisher takes one message at a time
+	brokers   relayBrokers
 	cfg       Config
 	ref       registry.Ref
 	member    *lease.Member
@@ -123,24 +123,22 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	abilities := abilitiesOf(publisher, cfg.Classify)
-	cfg.Classify = abilities.classify
-	limited := newLimitedPublisher(publisher, cfg.Lanes, abilities.lanes)
+	brokers := newRelayBrokers(publisher, cfg.Classify)
+	limited := newLimitedPublisher(publisher, cfg.Lanes, brokers.common.lanes)
 	cfg.Lanes = limited.lanes
 	wrappers := newWrapperLog(cfg.Logger)
 	cfg = cfg.withDefaults()
 	r := &Relay{
-		pool: pool, rows: rows, cfg: cfg, publisher: limited,
+		pool: pool, rows: rows, cfg: cfg, publisher: limited, brokers: brokers, accepted: acceptTimes{router: brokers.router},
 		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion}, wrappers: wrappers,
 	}
-	r.maxBatch = abilities.maxBatch
-	for _, off := range abilities.off {
+	for _, off := range brokers.common.off {
 		r.speedups.Add(off)
 	}
 	r.log = r.cfg.Logger.With("schema", rows.Schema())
 	shared := r.cfg.leaseConfig().WithDefaults() // one retry budget and log limit for all segments
 	for number := range min(segmentCount, rows.Partitions()) {
-		s := &segment{Relay: r, number: number, watchdog: &watchdog{log: r.log, limit: r.cfg.slowCallLimit, timeout: abilities.timeout}}
+		s := &segment{Relay: r, number: number, watchdog: &watchdog{log: r.log, limit: r.cfg.slowCallLimit, timeout: brokers.common.timeout}}
 		s.worker = lease.NewWorker(lease.Spec{Ref: r.ref, Segment: number, Run: s.publishOutbox, Obstacle: s.obstacle}, shared)
 		r.segments, r.workers = append(r.segments, s), append(r.workers, s.worker)
 	}

@@ -21,6 +21,39 @@ type publisherAbilities struct {
 	off      []ability.Off         // what a wrapper hides
 }
 
+// relayBrokers holds the abilities of each of a relay's brokers.
+type relayBrokers struct {
+	router    broker.Router
+	abilities []publisherAbilities // in the order of router.Brokers
+	// common has the lanes and the timeout that hold for all brokers, the largest batch, and what any wrapper hides.
+	common publisherAbilities
+}
+
+// newRelayBrokers takes one broker, or a [broker.Router]. classify is Config.Classify.
+func newRelayBrokers(publisher message.Publisher, classify eventstore.Classifier) (b relayBrokers) {
+	var routes bool
+	if b.router, routes = publisher.(broker.Router); !routes {
+		b.router.Add(broker.OtherTopics, publisher)
+	}
+	for _, p := range b.router.Brokers {
+		b.abilities = append(b.abilities, abilitiesOf(p, classify))
+	}
+	b.common = b.abilities[0]
+	for _, a := range b.abilities[1:] {
+		b.common.lanes, b.common.timeout = min(b.common.lanes, a.lanes), min(b.common.timeout, a.timeout)
+		b.common.maxBatch, b.common.off = max(b.common.maxBatch, a.maxBatch), append(b.common.off, a.off...)
+	}
+	return b
+}
+
+// of returns the abilities of a topic's broker. The messages of a topic without one are parked at once.
+func (b *relayBrokers) of(topic string) publisherAbilities {
+	if n := b.router.Index(topic); n >= 0 {
+		return b.abilities[n]
+	}
+	return publisherAbilities{classify: func(error) eventstore.FailureKind { return eventstore.Permanent }}
+}
+
 // abilitiesOf takes only the lanes and the timeout from a [Broker] behind a wrapper. The wrapper may expect one message in each call, and
 // may return errors of its own, which the Broker would take for an outage. classify is Config.Classify.
 func abilitiesOf(publisher message.Publisher, classify eventstore.Classifier) publisherAbilities {

@@ -14,9 +14,10 @@ import (
 // maxBatchBytes limits the payloads of one call of Publish, unless it has a single message.
 const maxBatchBytes = 1 << 20
 
-// allowBatches lets the queues pass up to n messages to one call of Publish; see [broker.BatchPublisher].
-func (s *queueSet) allowBatches(n int) {
-	s.maxBatch = n
+// allowBatches lets the queues pass up to n messages to one call of Publish; see [broker.BatchPublisher]. ofTopic
+// returns the limit of a topic's broker, which may be lower.
+func (s *queueSet) allowBatches(n int, ofTopic func(string) int) {
+	s.maxBatch, s.topicBatch = n, ofTopic
 	for _, q := range s.all {
 		q.batchLimit = n
 	}
@@ -29,8 +30,8 @@ func (s *queueSet) nextBatch(q *publishQueue) (batch []*job) {
 		return nil
 	}
 	first := &q.jobs[q.next]
-	size := 0
-	for i := q.next; i < len(q.jobs) && len(batch) < q.batchLimit; i++ {
+	size, limit := 0, min(q.batchLimit, s.topicBatch(first.topic))
+	for i := q.next; i < len(q.jobs) && len(batch) < limit; i++ {
 		j := &q.jobs[i]
 		if j.done || j.partition != first.partition || j.topic != first.topic {
 			continue

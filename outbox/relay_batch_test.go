@@ -25,7 +25,7 @@ func (callBroker) Close() error { return nil }
 // topics each.
 func interleavedQueue(b callBroker) *queueSet {
 	s := newQueueSet(1, newEncoder(testEpoch, "daybook"), b)
-	s.allowBatches(500)
+	s.allowBatches(500, func(string) int { return 500 })
 	for i := range int64(200) {
 		for _, topic := range []string{"a", "b"} {
 			m := &eventstore.OutboxMessage{Topic: topic}

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -196,8 +197,16 @@ type topicAccept struct {
 
 // acceptTimes records when the broker last accepted a job on each topic, across all segments of a relay.
 type acceptTimes struct {
+	router broker.Router
+
 	mu sync.Mutex
 	at map[string]time.Time
+}
+
+// isOther reports whether a and b are different topics of one broker. The success of another broker says nothing about an
+// outage.
+func (t *acceptTimes) isOther(a, b string) bool {
+	return a != b && t.router.Index(a) == t.router.Index(b)
 }
 
 func (t *acceptTimes) record(queues *queueSet) {
@@ -220,7 +229,7 @@ func (t *acceptTimes) otherTopicSince(except string, at time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for topic, when := range t.at {
-		if topic != except && when.After(at) {
+		if t.isOther(topic, except) && when.After(at) {
 			return true
 		}
 	}
@@ -233,7 +242,7 @@ func (t *acceptTimes) otherTopics(topic string) []string {
 	defer t.mu.Unlock()
 	var all []string
 	for o := range t.at {
-		if o != topic && len(all) < maxProbeTopics {
+		if t.isOther(o, topic) && len(all) < maxProbeTopics {
 			all = append(all, o)
 		}
 	}
@@ -243,12 +252,12 @@ func (t *acceptTimes) otherTopics(topic string) []string {
 // maxProbeTopics limits the probes of other topics that one diagnosis sends.
 const maxProbeTopics = 3
 
-// diagnose finds the cause of the failure of q's next job. It asks Config.Classify if that is set, and probes the
-// broker otherwise.
+// diagnose finds the cause of the failure of q's next job. It asks the classifier of the job's broker if there is one,
+// and probes the broker otherwise.
 func (l *publishLoop) diagnose(q *publishQueue) (fault, eventstore.FailureKind) {
 	j := q.jobs[q.next]
-	if l.cfg.Classify != nil {
-		kind := l.classify(q.err.Err)
+	if classifier := l.brokers.of(j.topic).classify; classifier != nil {
+		kind := l.classify(classifier, q.err.Err)
 		switch {
 		case kind == eventstore.Environment || l.cannotBlock(&j):
 			return faultBroker, eventstore.Environment
@@ -277,15 +286,15 @@ func (l *publishLoop) diagnose(q *publishQueue) (fault, eventstore.FailureKind) 
 	return faultBroker, eventstore.Environment
 }
 
-// classify calls Config.Classify. A panic counts as an outage, so that it blocks no key.
-func (l *publishLoop) classify(err error) (kind eventstore.FailureKind) {
+// classify calls classifier. A panic counts as an outage, so that it blocks no key.
+func (l *publishLoop) classify(classifier eventstore.Classifier, err error) (kind eventstore.FailureKind) {
 	defer func() {
 		if p := recover(); p != nil {
 			l.log.Error("Config.Classify panicked: the relay waits instead", "panic", safetext.DescribePanic(p), "stack", safetext.PanicStack())
 			kind = eventstore.Environment
 		}
 	}()
-	return l.cfg.Classify(err)
+	return classifier(err)
 }
 
 // probe publishes a harmless message on the topic and partition of the rejected job j, and reports whether the broker
@@ -308,7 +317,7 @@ func (l *publishLoop) acceptsOtherTopics(q *publishQueue, j job, began time.Time
 	probes := 0
 	for i := q.next + 1; i < len(q.jobs) && probes < maxProbeTopics; i++ {
 		other := &q.jobs[i]
-		if other.done || other.topic == j.topic || !l.firstOfChain(q, i) {
+		if other.done || !l.accepted.isOther(other.topic, j.topic) || !l.firstOfChain(q, i) {
 			continue
 		}
 		probes++

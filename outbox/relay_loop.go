@@ -82,7 +82,7 @@ func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLo
 		return nil, err
 	}
 	l.queues = newQueueSet(s.cfg.Lanes, newEncoder(l.epoch, s.ref.Store), s.publisher)
-	l.queues.allowBatches(s.maxBatch)
+	l.queues.allowBatches(s.brokers.common.maxBatch, func(topic string) int { return s.brokers.of(topic).maxBatch })
 	l.queues.fallbacks = &fallbackLog{log: s.log, inARow: map[string]int{}}
 	l.queues.notes = &crash.Notes{Pool: t.Pool, Ref: s.ref, Lease: t.Config.Lease, Log: s.log}
 	s.watchQueues(l.queues)

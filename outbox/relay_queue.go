@@ -71,7 +71,8 @@ func (q *publishQueue) setInFlight(c publishCall) {
 type queueSet struct {
 	encoder    *encoder
 	publisher  message.Publisher
-	maxBatch   int // 0 if the publisher takes one message at a time
+	maxBatch   int                    // 0 if the publisher takes one message at a time
+	topicBatch func(topic string) int // nil if maxBatch is 0
 	all        []*publishQueue
 	ctx        context.Context // of the current round; written only between rounds
 	busy       sync.WaitGroup  // queues running in this round

@@ -169,7 +169,7 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 		case listed:
 			f.Addf("Config.Inline: %s is not inline: pass it as an argument instead", d)
 		case d.fromLog && !carriesLog(source):
-			f.Addf("%s: FromLog: is true, but the source has only a topic: set SubscriptionConfig.CatchUp, or give it a Runner on the store's Log", d)
+			f.Addf("%s: FromLog: is true, but the source has only a topic: remove FromLog, or do not name the projection in App.Subscribe", d)
 		default:
 			defined = append(defined, d)
 		}

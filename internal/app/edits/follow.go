@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/app/wiring"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
@@ -174,9 +175,11 @@ func (f follower) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, ed
 	defer f.allowHandlers()()
 	var rebuilt []string
 	for _, s := range slices.Concat(views, others) {
-		kept, err := s.Replace(ctx, pool, head.Ordinal())
-		if err != nil {
-			return err
+		kept := "it reads a topic, whose messages may differ from the log"
+		if f.Program.TopicOf(consumer.Ref(s.Ref)) == nil {
+			if kept, err = s.Replace(ctx, pool, head.Ordinal()); err != nil {
+				return err
+			}
 		}
 		if kept == "" {
 			rebuilt = append(rebuilt, s.Ref.Name)

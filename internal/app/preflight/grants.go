@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -95,15 +96,15 @@ SELECT 'event-store', oid FROM tables
 UNION ALL
 SELECT 'event-store', inhrelid FROM pg_inherits JOIN tables ON inhparent = tables.oid`
 
-// openQueueFindings reports the open grants of a broker that keeps its messages in tables.
-func openQueueFindings(ctx context.Context, in input) ([]Finding, error) {
-	auditor := broker.FindGrantAuditor(in.Program.Broker)
-	if auditor == nil {
-		return nil, nil
+// openQueueFindings reports the open grants of the brokers that keep their messages in tables.
+func openQueueFindings(ctx context.Context, in input) (all []Finding, err error) {
+	router := in.Program.Brokers
+	for n, publisher := range router.Brokers {
+		if auditor := broker.FindGrantAuditor(publisher); auditor != nil {
+			topics := slices.DeleteFunc(slices.Clone(in.Program.Topics), func(t string) bool { return t == broker.OtherTopics || router.Index(t) != n })
+			found, auditErr := auditor.OpenGrants(ctx, topics)
+			all, err = append(all, found...), errors.Join(err, auditErr)
+		}
 	}
-	var topics []string
-	for _, route := range in.Program.Routes {
-		topics = append(topics, route.Topic)
-	}
-	return auditor.OpenGrants(ctx, topics)
+	return all, err
 }

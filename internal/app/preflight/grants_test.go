@@ -6,7 +6,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -35,8 +34,9 @@ func testGrants(f *fixture) {
 	f.passes(c, "open tables")
 
 	f.raises(f.release(func(r *Release) {
-		r.Program.Broker = openBroker{}
-		r.Program.Routes = []eventstore.Route{{Topic: "orders"}}
+		r.Program.Topics = []string{"audit", "orders"}
+		r.Program.Brokers.Add("audit", struct{ message.Publisher }{})
+		r.Program.Brokers.Add("orders", openBroker{})
 	}), "open queues", "open-grant:orders")
 
 	testRoleGrants(f, c)

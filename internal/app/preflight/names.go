@@ -200,6 +200,11 @@ func (rel Release) Claims() []names.Claim {
 	if w.EventTopic != nil {
 		add(names.Group, w.EventTopic.Config.Group)
 	}
+	for _, s := range w.ProjectionTopics {
+		if group := (names.Name{Kind: names.Group, Name: s.Config.Group}); !slices.ContainsFunc(claims, func(c names.Claim) bool { return c.Name == group }) {
+			add(group.Kind, group.Name)
+		}
+	}
 	return claims
 }
 

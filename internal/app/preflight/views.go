@@ -55,10 +55,7 @@ func auditViews(ctx context.Context, in input) ([]Finding, error) {
 
 // auditable returns the projections that receive the events of the log unchanged, so that a replay gives their rows.
 func auditable(program *wiring.Program) []projection.Definition {
-	if program.ConsumesWholeLog() {
-		return program.Projections()
-	}
-	return program.Inline
+	return slices.DeleteFunc(program.Projections(), func(p projection.Definition) bool { return !program.ConsumesWholeLog(p) })
 }
 
 // followViews rebuilds the views whose rows are wrong, unless that is accepted. It reports whether they need another audit.

@@ -27,6 +27,9 @@ func (w *Program) Exclusive(headTopics []string) map[string]string {
 	for _, route := range w.Routes {
 		things[fmt.Sprintf("topic %q", route.Topic)] = "a topic carries the messages of one store, so put App.Shard() in its name"
 	}
+	for _, s := range w.ProjectionTopics {
+		things[fmt.Sprintf("topic %q", s.Config.Topic)] = "a topic carries the messages of one store, so put App.Shard() in its name"
+	}
 	if w.CommandTopic != nil {
 		things["a subscription to commands"] = "remove it, so that each shard reads its own commands from its outbox"
 	}

@@ -28,10 +28,13 @@ func InspectAll(projections []projection.Definition) (subjects []viewcheck.Subje
 	return subjects, nil
 }
 
-// ConsumesWholeLog reports whether asynchronous projections receive every event of the log, unchanged.
-func (w *Program) ConsumesWholeLog() bool {
+// ConsumesWholeLog reports whether p receives every event of the log, unchanged.
+func (w *Program) ConsumesWholeLog(p projection.Definition) bool {
+	if w.TopicOf(p.ConsumerRef()) != nil {
+		return false
+	}
 	s := w.EventTopic
-	return s == nil || slices.ContainsFunc(w.Routes, func(r eventstore.Route) bool {
+	return s == nil || p.IsInline() || slices.ContainsFunc(w.Routes, func(r eventstore.Route) bool {
 		return r.Topic == s.Config.Topic && len(r.Categories)+len(r.Types)+len(r.Patterns) == 0 && r.Where == nil && r.Map == nil
 	})
 }

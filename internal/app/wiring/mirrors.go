@@ -4,14 +4,20 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/daybook-go/daybook/internal/readmodel/mirror"
 	"github.com/daybook-go/daybook/projection"
 )
 
 // CheckMirrors returns the mistakes of mirrors that a projection.Runner cannot see.
 func (w *Program) CheckMirrors(onShard bool) error {
 	var errs []error
+	views := map[string]string{} // by the name of a mirror
 	for _, m := range w.Mirrors {
 		view := m.View().ConsumerRef()
+		if err := mirror.CheckView(views[m.Name()], view.Name); err != nil && len(w.Runners()) > 1 { // a runner sees only its own mirrors
+			errs = append(errs, fmt.Errorf("mirror %q: %w", m.Name(), err))
+		}
+		views[m.Name()] = view.Name
 		if len(w.Projections()) == 0 { // there is no runner then
 			errs = append(errs, fmt.Errorf("mirror %q: its view %s is not registered: pass it to App.Project", m.Name(), view))
 		}

@@ -12,7 +12,8 @@ import (
 
 // Validate returns the mistakes of single registrations, and those that show only when all are known.
 func (w *Program) Validate() error {
-	return errors.Join(errors.Join(w.Mistakes...), eventstore.ValidateRoutes(w.Routes), w.checkRoutes(), w.checkEventTopic(), w.checkEventNames())
+	return errors.Join(errors.Join(w.Mistakes...), eventstore.ValidateRoutes(w.Routes), w.checkRoutes(), w.checkEventTopic(),
+		w.checkProjectionTopics(), w.checkEventNames())
 }
 
 // checkEventTopic refuses a subscription that would hide events from projections and sagas.
@@ -27,7 +28,24 @@ func (w *Program) checkEventTopic() error {
 	}) {
 		return nil
 	}
-	return fmt.Errorf("App.Subscribe: topic %q does not carry every event of this App: call App.Publish for it, or use App.Inbox for another service's topic", topic)
+	return fmt.Errorf("App.Subscribe: topic %q does not carry every event of this App: call App.Publish for it, "+
+		"name the projections that consume only this topic, or use App.Inbox for another service's topic", topic)
+}
+
+// CheckBrokers refuses the topics that the relay is sure to publish, but has no broker for. headTopics is
+// Config.Relay.HeadTopics.
+func (w *Program) CheckBrokers(headTopics []string) error {
+	topics := slices.Clone(headTopics)
+	if w.CommandTopic != nil {
+		topics = append(topics, w.CommandTopic.Config.Topic)
+	}
+	var errs []error
+	for _, topic := range topics {
+		if w.LacksBroker(topic) {
+			errs = append(errs, fmt.Errorf("the App has several brokers, and none for topic %q: call app.Relay(broker, %[1]q)", topic))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // checkEventNames reports projections and sagas that use another name for an event than its aggregate does. They would

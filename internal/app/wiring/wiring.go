@@ -13,9 +13,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/instrument/appview"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -32,14 +34,18 @@ type Program struct {
 	Sagas         []saga.Definition
 	Jobs          []schedule.Job
 	Routes        []eventstore.Route
-	Publishes     bool // true even if this process has a nil broker
-	NeedsKeys     bool // a registered type has personal fields
-	Broker        message.Publisher
+	Publishes     bool          // true even if this process has a nil broker
+	NeedsKeys     bool          // a registered type has personal fields
+	Topics        []string      // those of App.Publish and App.Relay, which may include broker.OtherTopics
+	Brokers       broker.Router // lacks the topics for which this process has a nil broker
 	Inboxes       map[string]*inboxworker.Inbox
 	InboxConfigs  []inbox.Config // filled even without the Messaging role
 	// EventTopic and CommandTopic are nil when consumers read PostgreSQL directly.
 	EventTopic, CommandTopic *Subscription
-	Mistakes                 []error
+	// ProjectionTopics are the subscriptions with Readers. Settings holds those of App.ProjectWith.
+	ProjectionTopics []*Subscription
+	Settings         map[consumer.Ref]*projection.Config
+	Mistakes         []error
 }
 
 // Tuning holds the settings of an App that only tests change.
@@ -68,6 +74,8 @@ func NewAggregate(category string, repository any, snapshots *aggregate.Snapshot
 type Subscription struct {
 	Broker message.Subscriber
 	Config outbox.SubscriptionConfig
+	// Readers are the only projections that consume the topic, unless it is empty.
+	Readers []consumer.Ref
 	// Active is nil until a worker of this process uses the subscription.
 	Active atomic.Pointer[outbox.Subscription]
 }
@@ -89,6 +97,11 @@ func (w *Program) ProjectionNames() (names []string) {
 		names = append(names, p.ConsumerRef().Name)
 	}
 	return names
+}
+
+// LacksBroker reports whether this process knows that the relay has no broker for a topic.
+func (w *Program) LacksBroker(topic string) bool {
+	return len(w.Brokers.Brokers) > 1 && !slices.Contains(w.Topics, topic) && !slices.Contains(w.Topics, broker.OtherTopics)
 }
 
 // HasSaga reports whether a saga or reactor has that name.

@@ -52,6 +52,8 @@ type program struct {
 	earlier         saga.EarlierAnswers                 // if it is set, a payout waits for its approval
 	children        bool                                // a payout has a child for each payee
 	broker          *apptest.Recorder                   // receives all events
+	secondBroker    *apptest.Recorder                   // receives all events on another topic
+	ownSettings     bool                                // of the balances, unless they are inline
 	target          *mirrortest.Target[string, account] // of a mirror of the balances, or nil
 	imports         *daybook.ImportOptions              // with which the accounts are opened, or nil for commands
 	addedPartitions int                                 // between the opening of the accounts and the workload
@@ -184,7 +186,11 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		b.balances.Search = []string{"last"}
 		b.balances.Indexes = [][]string{{"tags[]"}}
 	}
-	b.app.Project(b.balances)
+	if p.ownSettings && !p.inlineView {
+		b.app.ProjectWith(func(c *projection.Config) { c.Timeout = time.Minute }, b.balances)
+	} else {
+		b.app.Project(b.balances)
+	}
 	if p.target != nil {
 		b.app.Mirror(projection.NewMirror("cache", b.balances, p.target.Apply))
 	}
@@ -199,6 +205,9 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 	}
 	if p.frozenWindow {
 		b.app.Project(payrollsPerDay())
+	}
+	if p.secondBroker != nil {
+		b.app.Publish("audit", p.secondBroker)
 	}
 	if p.broker != nil {
 		b.app.Publish(topic, p.broker)

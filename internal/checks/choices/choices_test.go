@@ -79,6 +79,8 @@ var choices = []choice{
 	{name: "children", apply: func(p *program) { p.children = true }},
 	{name: "mirror", apply: func(p *program) { p.target = new(mirrortest.Target[string, account]) }},
 	{name: "relay", apply: func(p *program) { p.broker = apptest.NewRecorder() }},
+	{name: "second broker", apply: func(p *program) { p.secondBroker = apptest.NewRecorder() }},
+	{name: "own settings", apply: func(p *program) { p.ownSettings = true }},
 	{name: "imported accounts", apply: func(p *program) {
 		p.imports = &daybook.ImportOptions{LeaveOutChanged: true, Publish: true, RunEffects: true}
 	}},

@@ -402,6 +402,9 @@ func (w *workload) audit() {
 			t.Error("no snapshot is stored")
 		}
 	}
+	if w.secondBroker != nil {
+		w.secondBroker.Want(t, map[string]int{"audit": events})
+	}
 	if w.broker != nil {
 		w.broker.Want(t, map[string]int{topic: events})
 	}

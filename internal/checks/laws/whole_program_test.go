@@ -76,6 +76,8 @@ const (
 type wholeProjection struct {
 	Form    wholeForm
 	Credits bool // it selects credits too
+	// BatchSize, unless it is 0, is a setting of its own. An inline view ignores it.
+	BatchSize int
 }
 
 // wholeProgram is an App.
@@ -96,6 +98,8 @@ func wholePrograms() *rapid.Generator[wholeProgram] {
 		return wholeProjection{
 			Form:    rapid.SampledFrom([]wholeForm{wholeView, wholeHandler, wholeInline}).Draw(t, "form"),
 			Credits: rapid.Bool().Draw(t, "credits"),
+
+			BatchSize: rapid.SampledFrom([]int{0, 0, 3}).Draw(t, "own batch size"),
 		}
 	})
 	return rapid.Custom(func(t *rapid.T) wholeProgram {
@@ -146,10 +150,16 @@ func (p wholeProgram) newApp(pool *pgxpool.Pool, hooks wholeHooks) (_ *daybook.A
 	}
 	app := daybook.New(pool, cfg)
 	for i, v := range p.Projections {
+		project := app.Project
+		if v.BatchSize > 0 && v.Form != wholeInline {
+			project = func(all ...projection.Definition) {
+				app.ProjectWith(func(c *projection.Config) { c.BatchSize = v.BatchSize }, all...)
+			}
+		}
 		if v.Form == wholeHandler {
-			app.Project(p.handler(wholeName(i), v, hooks))
+			project(p.handler(wholeName(i), v, hooks))
 		} else {
-			app.Project(p.view(wholeName(i), v, hooks))
+			project(p.view(wholeName(i), v, hooks))
 		}
 	}
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
