@@ -298,7 +298,7 @@ func ExampleApp_Project_deadLetter() {
 	if err := app.Migrate(ctx); err != nil {
 		log.Fatal(err)
 	}
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := app.DeadLetters()
 	if err != nil {
 		log.Fatal(err)
 	}

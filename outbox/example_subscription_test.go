@@ -2,12 +2,18 @@ package outbox_test
 
 import (
 	"context"
+	"fmt"
+	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -28,30 +34,29 @@ var Customers = projection.View[string, Orders]{
 	Folds: []projection.Fold[string, Orders]{projection.On(customer, Orders.placed)},
 }
 
-// A view consumes a topic instead of the log. The topic carries every event unchanged, so CatchUp may be set.
-func ExampleNewSubscription() {
-	follow := func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, broker message.Subscriber) error {
-		stream, err := outbox.NewSubscription(store.Outbox(), broker, outbox.SubscriptionConfig{
-			Topic: "orders", Group: "reports", CatchUp: store.Log(),
-		})
-		if err != nil {
+// A view consumes a topic instead of the log. The topic has only the events that its route selects.
+func ExampleSubscriptionConfig() {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		broker := gochannel.NewGoChannel(gochannel.Config{}, nil) // in memory
+		defer broker.Close()
+		app := daybook.New(pool, daybook.Config{})
+		purchase := func(n int, _ Placed) int { return n + 1 }
+		orders := daybook.Aggregate(app, aggregate.Define("order", purchase, Customers.Events))
+		app.PublishRoute(eventstore.Route{Topic: "orders", Types: []string{"order.placed"}}, broker)
+		app.Project(Customers)
+		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "orders", Group: "reports"}, Customers)
+		if err := app.Migrate(ctx); err != nil {
 			return err
 		}
-		runner, err := projection.NewRunner(pool, stream, projection.Config{}, Customers) // instead of store.Log()
-		if err != nil {
+		return app.Run(ctx, func(ctx context.Context) error {
+			result, err := orders.Handle(ctx, "7", func(int) ([]Placed, error) { return []Placed{{"ada"}}, nil })
+			if err != nil {
+				return err
+			}
+			row, err := Customers.Get(ctx, pool, "ada", projection.AtLeast(result.Token), projection.Within(time.Minute))
+			fmt.Println("orders of ada:", row.Placed)
 			return err
-		}
-		return runner.Run(ctx)
-	}
-	_ = follow
-}
-
-// This subscription consumes a filtered topic, and its new consumers skip the existing messages.
-func ExampleNewSubscription_selection() {
-	follow := func(store *postgres.Store, broker message.Subscriber) (*outbox.Subscription, error) {
-		return outbox.NewSubscription(store.Outbox(), broker, outbox.SubscriptionConfig{
-			Topic: "orders.large", Group: "alarms", StartAt: outbox.AtHead,
 		})
-	}
-	_ = follow
+	})
+	// Output: orders of ada: 1
 }

@@ -15,20 +15,18 @@ func ExampleContains() {
 		Indexes: [][]string{{"articles[]"}},
 	}
 	// endregion
-	withShop(func(ctx context.Context, s shop) error {
-		return s.run(ctx, projection.Config{}, customers, func(*projection.Runner) error {
-			pool := s.pool
-			token, err := s.order(ctx, "ada", "Tea", 2)
-			if err != nil {
-				return err
-			}
-			// region find
-			q := projection.Query{Where: map[string]any{"articles": projection.Contains("Tea")}, Limit: 20}
-			page, err := customers.Find(ctx, pool, q, projection.AtLeast(token))
-			// endregion
-			fmt.Println(page.Rows)
+	withShop(projection.Config{}, customers, func(ctx context.Context, s shop) error {
+		pool := s.pool
+		token, err := s.order(ctx, "ada", "Tea", 2)
+		if err != nil {
 			return err
-		})
+		}
+		// region find
+		q := projection.Query{Where: map[string]any{"articles": projection.Contains("Tea")}, Limit: 20}
+		page, err := customers.Find(ctx, pool, q, projection.AtLeast(token))
+		// endregion
+		fmt.Println(page.Rows)
+		return err
 	})
 	// Output: [{ada {[Tea]}}]
 }

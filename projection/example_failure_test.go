@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -46,16 +47,21 @@ func picking(known *atomic.Bool) projection.Projection {
 	}
 }
 
-// shop is an event store in a temporary database.
+// shop is a running App on a temporary database.
 type shop struct {
-	pool  *pgxpool.Pool
-	store *postgres.Store
+	*daybook.App
+	pool *pgxpool.Pool
 }
 
-// withShop calls f with a new shop.
-func withShop(f func(ctx context.Context, s shop) error) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-		return f(ctx, shop{pool, store})
+// withShop runs p with cfg until f returns.
+func withShop(cfg projection.Config, p projection.Definition, f func(ctx context.Context, s shop) error) {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{Projections: cfg})
+		app.Project(p)
+		if err := app.Migrate(ctx); err != nil {
+			return err
+		}
+		return app.Run(ctx, func(ctx context.Context) error { return f(ctx, shop{app, pool}) })
 	})
 }
 
@@ -65,25 +71,8 @@ func (s shop) order(ctx context.Context, customer, article string, pieces int64)
 	if err != nil {
 		return eventstore.Token{}, err
 	}
-	r, err := s.store.Append(ctx, eventstore.To(eventstore.NewStreamID("order", customer), eventstore.AnyVersion, event))
+	r, err := s.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("order", customer), eventstore.AnyVersion, event))
 	return r.Token, err
-}
-
-// run installs p and runs it until f returns.
-func (s shop) run(ctx context.Context, cfg projection.Config, p projection.Definition, f func(*projection.Runner) error) error {
-	if err := projection.Install(ctx, s.pool, p); err != nil {
-		return err
-	}
-	runner, err := projection.NewRunner(s.pool, s.store.Log(), cfg, p)
-	if err != nil {
-		return err
-	}
-	running, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- runner.Run(running) }()
-	err = f(runner)
-	stop()
-	return errors.Join(err, <-ended)
 }
 
 func (s shop) printPicks(ctx context.Context) error {
@@ -100,32 +89,30 @@ func (s shop) printPicks(ctx context.Context) error {
 
 // A classifier decides which errors are permanent and which indicate an outage. Other errors are retried.
 func ExampleConfig_classify() {
-	withShop(func(ctx context.Context, s shop) error {
-		cfg := projection.Config{Classify: func(err error) eventstore.FailureKind {
-			if errors.Is(err, errUnknown) {
-				return eventstore.Permanent // parked at the first attempt
-			}
-			return eventstore.Transient
-		}}
-		return s.run(ctx, cfg, picking(new(atomic.Bool)), func(r *projection.Runner) error {
-			bad, err := s.order(ctx, "ada", "quince", 3)
-			if err != nil {
-				return err
-			}
-			good, err := s.order(ctx, "bob", "pear", 2)
-			if err != nil {
-				return err
-			}
-			waiter := projection.NewWaiter(s.pool, projection.WaiterConfig{})
-			fmt.Println("bob:", waiter.WaitFor(ctx, good, picking(nil)))
-			var parked *projection.ParkedError
-			if errors.As(waiter.WaitFor(ctx, bad, picking(nil)), &parked) {
-				fmt.Println("ada:", parked.Sequence, "is", parked.State, "- ask again in", parked.RetryAfter(time.Now()))
-			}
-			h := r.Health(ctx)
-			fmt.Println("ready:", h.Ready, h.State)
-			return s.printPicks(ctx)
-		})
+	cfg := projection.Config{Classify: func(err error) eventstore.FailureKind {
+		if errors.Is(err, errUnknown) {
+			return eventstore.Permanent // parked at the first attempt
+		}
+		return eventstore.Transient
+	}}
+	withShop(cfg, picking(new(atomic.Bool)), func(ctx context.Context, s shop) error {
+		bad, err := s.order(ctx, "ada", "quince", 3)
+		if err != nil {
+			return err
+		}
+		good, err := s.order(ctx, "bob", "pear", 2)
+		if err != nil {
+			return err
+		}
+		waiter := projection.NewWaiter(s.pool, projection.WaiterConfig{})
+		fmt.Println("bob:", waiter.WaitFor(ctx, good, picking(nil)))
+		var parked *projection.ParkedError
+		if errors.As(waiter.WaitFor(ctx, bad, picking(nil)), &parked) {
+			fmt.Println("ada:", parked.Sequence, "is", parked.State, "- ask again in", parked.RetryAfter(time.Now()))
+		}
+		h := s.Health(ctx)
+		fmt.Println("ready:", h.Ready, h.State)
+		return s.printPicks(ctx)
 	})
 	// Output:
 	// bob: <nil>
@@ -137,43 +124,41 @@ func ExampleConfig_classify() {
 // A failed event becomes a dead letter and blocks the later events of its stream. After the cause is fixed, a redrive
 // applies them all in order.
 func ExampleParkedError() {
-	withShop(func(ctx context.Context, s shop) error {
-		var known atomic.Bool
-		p := picking(&known)
-		return s.run(ctx, projection.Config{Attempts: 1}, p, func(*projection.Runner) error {
-			var last eventstore.Token
-			for _, o := range []Ordered{{"apple", 1}, {"quince", 3}, {"pear", 2}} {
-				var err error
-				if last, err = s.order(ctx, "ada", o.Article, o.Pieces); err != nil {
-					return err
-				}
-			}
-			waiter := projection.NewWaiter(s.pool, projection.WaiterConfig{})
-			var parked *projection.ParkedError
-			fmt.Println(errors.As(waiter.WaitFor(ctx, last, p), &parked), parked.Sequence, parked.State)
-			if err := s.printPicks(ctx); err != nil {
+	var known atomic.Bool
+	p := picking(&known)
+	withShop(projection.Config{Attempts: 1}, p, func(ctx context.Context, s shop) error {
+		var last eventstore.Token
+		for _, o := range []Ordered{{"apple", 1}, {"quince", 3}, {"pear", 2}} {
+			var err error
+			if last, err = s.order(ctx, "ada", o.Article, o.Pieces); err != nil {
 				return err
 			}
+		}
+		waiter := projection.NewWaiter(s.pool, projection.WaiterConfig{})
+		var parked *projection.ParkedError
+		fmt.Println(errors.As(waiter.WaitFor(ctx, last, p), &parked), parked.Sequence, parked.State)
+		if err := s.printPicks(ctx); err != nil {
+			return err
+		}
 
-			known.Store(true)
-			letters, err := deadletter.New(s.pool, deadletter.Config{})
-			if err != nil {
-				return err
+		known.Store(true)
+		letters, err := s.DeadLetters()
+		if err != nil {
+			return err
+		}
+		plan, err := letters.Redrive(ctx, deadletter.One(parked.Letter), deadletter.Options{Actor: "ann", Reason: "quinces have a shelf now"})
+		if err != nil {
+			return err
+		}
+		for errors.Is(waiter.WaitFor(ctx, last, p), projection.ErrParked) { // the worker polls for redrives once a second
+			select {
+			case <-ctx.Done():
+			case <-time.After(50 * time.Millisecond):
 			}
-			plan, err := letters.Redrive(ctx, deadletter.One(parked.Letter), deadletter.Options{Actor: "ann", Reason: "quinces have a shelf now"})
-			if err != nil {
-				return err
-			}
-			for errors.Is(waiter.WaitFor(ctx, last, p), projection.ErrParked) { // the worker polls for redrives once a second
-				select {
-				case <-ctx.Done():
-				case <-time.After(50 * time.Millisecond):
-				}
-			}
-			plan, err = letters.Plan(ctx, plan.ID)
-			fmt.Println("the plan:", plan.Succeeded, "succeeded", err)
-			return s.printPicks(ctx)
-		})
+		}
+		plan, err = letters.Plan(ctx, plan.ID)
+		fmt.Println("the plan:", plan.Succeeded, "succeeded", err)
+		return s.printPicks(ctx)
 	})
 	// Output:
 	// true order-ada parked
@@ -186,23 +171,21 @@ func ExampleParkedError() {
 
 // With Stop, an event that keeps failing stops the whole projection.
 func ExampleOnFailure() {
-	withShop(func(ctx context.Context, s shop) error {
-		cfg := projection.Config{OnFailure: projection.Stop, Attempts: 2}
-		return s.run(ctx, cfg, picking(new(atomic.Bool)), func(*projection.Runner) error {
-			for _, o := range []struct{ customer, article string }{{"ada", "apple"}, {"ada", "quince"}} {
-				if _, err := s.order(ctx, o.customer, o.article, 1); err != nil {
-					return err
-				}
-			}
-			last, err := s.order(ctx, "bob", "pear", 1)
-			if err != nil {
+	cfg := projection.Config{OnFailure: projection.Stop, Attempts: 2}
+	withShop(cfg, picking(new(atomic.Bool)), func(ctx context.Context, s shop) error {
+		for _, o := range []struct{ customer, article string }{{"ada", "apple"}, {"ada", "quince"}} {
+			if _, err := s.order(ctx, o.customer, o.article, 1); err != nil {
 				return err
 			}
-			err = projection.NewWaiter(s.pool, projection.WaiterConfig{}).WaitFor(ctx, last, picking(nil))
-			var stopped *projection.StoppedError
-			fmt.Println(errors.As(err, &stopped), stopped.State)
-			return s.printPicks(ctx)
-		})
+		}
+		last, err := s.order(ctx, "bob", "pear", 1)
+		if err != nil {
+			return err
+		}
+		err = projection.NewWaiter(s.pool, projection.WaiterConfig{}).WaitFor(ctx, last, picking(nil))
+		var stopped *projection.StoppedError
+		fmt.Println(errors.As(err, &stopped), stopped.State)
+		return s.printPicks(ctx)
 	})
 	// Output:
 	// true stopped

@@ -24,16 +24,14 @@ var demand = projection.View[string, Demand]{
 
 // withDemand runs the view, places three orders and passes their token to read.
 func withDemand(read func(context.Context, shop, eventstore.Token) error) {
-	withShop(func(ctx context.Context, s shop) error {
-		return s.run(ctx, projection.Config{}, demand, func(*projection.Runner) (err error) {
-			var token eventstore.Token
-			for _, o := range []Ordered{{"apple", 3}, {"pear", 7}, {"plum", 5}} {
-				if token, err = s.order(ctx, "ada", o.Article, o.Pieces); err != nil {
-					return err
-				}
+	withShop(projection.Config{}, demand, func(ctx context.Context, s shop) (err error) {
+		var token eventstore.Token
+		for _, o := range []Ordered{{"apple", 3}, {"pear", 7}, {"plum", 5}} {
+			if token, err = s.order(ctx, "ada", o.Article, o.Pieces); err != nil {
+				return err
 			}
-			return read(ctx, s, token)
-		})
+		}
+		return read(ctx, s, token)
 	})
 }
 

@@ -22,24 +22,22 @@ func ExampleView_Find_search() {
 		Search: []string{"key", "articles"},
 	}
 	// endregion
-	withShop(func(ctx context.Context, s shop) error {
-		return s.run(ctx, projection.Config{}, customers, func(*projection.Runner) error {
-			pool := s.pool
-			token, err := s.order(ctx, "ada", "Crème brûlée", 2)
-			if err != nil {
-				return err
-			}
-			// region search
-			q := projection.Query{Search: "creme bru", Limit: 20} // finds "Crème brûlée"
-			page, err := customers.Find(ctx, pool, q, projection.AtLeast(token))
-			if err != nil {
-				return err
-			}
-			total, err := customers.Count(ctx, pool, q)
-			// endregion
-			fmt.Println(total, page.Rows)
+	withShop(projection.Config{}, customers, func(ctx context.Context, s shop) error {
+		pool := s.pool
+		token, err := s.order(ctx, "ada", "Crème brûlée", 2)
+		if err != nil {
 			return err
-		})
+		}
+		// region search
+		q := projection.Query{Search: "creme bru", Limit: 20} // finds "Crème brûlée"
+		page, err := customers.Find(ctx, pool, q, projection.AtLeast(token))
+		if err != nil {
+			return err
+		}
+		total, err := customers.Count(ctx, pool, q)
+		// endregion
+		fmt.Println(total, page.Rows)
+		return err
 	})
 	// Output: 1 [{ada {[Crème brûlée]}}]
 }

@@ -8,11 +8,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/command/dispatch"
-	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -47,33 +46,33 @@ var (
 	})
 )
 
-// withTrip calls f while the saga of trip 7 is running. There is no dispatcher, so its commands stay in the outbox.
+// withTrip calls f while the saga of trip 7 is running. The airline answers only after f has returned.
 func withTrip(f func(ctx context.Context, pool *pgxpool.Pool) error) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-		b := bus.New(bus.Config{}, bus.Idempotent(store))
-		bus.Handle(b, bus.TypeOf[BookFlight]("trip.book-flight", bus.WithoutKey(), bus.CallsOut()), func(context.Context, BookFlight) (bus.Reply, error) { return bus.Reply{}, nil })
-		bus.Handle(b, bus.TypeOf[CancelFlight]("trip.cancel-flight", bus.WithoutKey(), bus.CallsOut()), func(context.Context, CancelFlight) (bus.Reply, error) { return bus.Reply{}, nil })
-		bus.Handle(b, bus.TypeOf[BookHotel]("trip.book-hotel", bus.WithoutKey(), bus.CallsOut()), func(context.Context, BookHotel) (bus.Reply, error) { return bus.Reply{}, nil })
-		if err := sagamanager.Install(ctx, pool, tripsSaga); err != nil {
-			return err
-		}
-		manager, err := sagamanager.New(pool, store.Log(), dispatch.ForSagas(b, store.Outbox()), sagamanager.Config{}, tripsSaga)
-		if err != nil {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{})
+		defer app.Close()
+		answer := make(chan struct{})
+		daybook.Handle(app, "trip.book-flight", func(context.Context, string, BookFlight) (bus.Reply, error) {
+			<-answer
+			return bus.Reply{}, nil
+		}, bus.WithoutKey(), bus.CallsOut())
+		daybook.Handle(app, "trip.cancel-flight", func(context.Context, string, CancelFlight) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey(), bus.CallsOut())
+		daybook.Handle(app, "trip.book-hotel", func(context.Context, string, BookHotel) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey(), bus.CallsOut())
+		app.Sagas(tripsSaga)
+		if err := app.Migrate(ctx); err != nil {
 			return err
 		}
 		booked, err := trips.Encode(Booked{})
 		if err != nil {
 			return err
 		}
-		if _, err := store.Append(ctx, eventstore.To(eventstore.NewStreamID("trip", "7"), eventstore.NoStream, booked)); err != nil {
+		if _, err := app.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("trip", "7"), eventstore.NoStream, booked)); err != nil {
 			return err
 		}
-		running, stop := context.WithCancel(ctx)
-		ended := make(chan error, 1)
-		go func() { ended <- manager.Run(running) }()
-		err = f(ctx, pool)
-		stop()
-		return errors.Join(err, <-ended)
+		return app.Run(ctx, func(ctx context.Context) error {
+			defer close(answer)
+			return f(ctx, pool)
+		})
 	})
 }
 
@@ -99,7 +98,7 @@ func Example_explain() {
 		}
 		fmt.Println(e.State, "and waits for", e.Awaits)
 		for _, c := range e.Commands {
-			fmt.Println("sent:", c.Type, "to", c.Target, "and it is now in the", c.Where)
+			fmt.Println("sent:", c.Type, "to", c.Target)
 		}
 		fmt.Println("to come:", e.ToCome)
 
@@ -113,7 +112,6 @@ func Example_explain() {
 			return err
 		}
 		fmt.Println("plan", plan.State)
-		// endregion
 		if e, err = admin.Explain(ctx, pool, "trip", "7"); err != nil {
 			return err
 		}
@@ -123,7 +121,7 @@ func Example_explain() {
 	})
 	// Output:
 	// running and waits for an answer to flight (BookFlight to 7)
-	// sent: trip.book-flight to 7 and it is now in the outbox
+	// sent: trip.book-flight to 7
 	// to come: [hotel]
 	// plan done
 	// paused: it was paused by ann: the airport is closed

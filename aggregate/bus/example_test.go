@@ -7,10 +7,14 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 var ErrFunds = errors.New("account: not enough money")
@@ -76,34 +80,40 @@ var (
 	WithdrawType = bus.TypeOf[Withdraw]("account.withdraw", bus.EncodedAs(eventstore.JSON))
 )
 
-// newAccounts returns a bus with handlers for Deposit and Withdraw, on an in-memory store.
-func newAccounts(middleware func(eventstore.OnceAppender) []bus.Middleware) *bus.Bus {
-	store := memory.New(memory.Config{})
-	accounts := aggregate.NewRepository(store, AccountType)
-	b := bus.New(bus.Config{}, middleware(store)...)
-	bus.HandleAggregate(b, DepositType, accounts, func(c Deposit) string { return c.Account }, Deposit.Decide)
-	bus.HandleAggregate(b, WithdrawType, accounts, func(c Withdraw) string { return c.Account }, Withdraw.Decide)
-	return b
+// withAccounts calls f with the bus of an App that has handlers for Deposit, Withdraw and Freeze.
+func withAccounts(middleware []bus.Middleware, f func(ctx context.Context, b *bus.Bus)) {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{Middleware: middleware})
+		defer app.Close()
+		accounts := daybook.Aggregate(app, AccountType)
+		bus.HandleAggregate(app.Bus(), DepositType, accounts, func(c Deposit) string { return c.Account }, Deposit.Decide)
+		bus.HandleAggregate(app.Bus(), WithdrawType, accounts, func(c Withdraw) string { return c.Account }, Withdraw.Decide)
+		bus.HandleAddressed(app.Bus(), bus.TypeOf[Freeze]("account.freeze"), accounts, Freeze.Decide)
+		if err := app.Migrate(ctx); err != nil {
+			return err
+		}
+		f(ctx, app.Bus())
+		return nil
+	})
 }
 
 // Send executes a command from a Go value, and Dispatch executes one from bytes.
-func Example_withoutApp() {
-	ctx := context.Background()
-	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware { return []bus.Middleware{bus.Validate()} })
+func ExampleBus_Dispatch() {
+	withAccounts(nil, func(ctx context.Context, b *bus.Bus) {
+		reply, err := b.Send(ctx, Deposit{Account: "42", Cents: 100})
+		fmt.Println(reply.Stream, reply.Version, err)
 
-	reply, err := b.Send(ctx, Deposit{Account: "42", Cents: 100})
-	fmt.Println(reply.Stream, reply.Version, err)
+		reply, err = b.Dispatch(ctx, bus.Command{
+			Type: "account.withdraw", ContentType: "application/json", Data: []byte(`{"Account":"42","Cents":40}`),
+		})
+		fmt.Println(reply.Stream, reply.Version, err)
 
-	reply, err = b.Dispatch(ctx, bus.Command{
-		Type: "account.withdraw", ContentType: "application/json", Data: []byte(`{"Account":"42","Cents":40}`),
+		reply, err = b.Send(ctx, Withdraw{Account: "42", Cents: 500})
+		fmt.Println(reply.Stream, reply.Version, err)
+
+		_, err = b.Send(ctx, Withdraw{Account: "42"})
+		fmt.Println(errors.Is(err, bus.ErrInvalidCommand), errors.Unwrap(err))
 	})
-	fmt.Println(reply.Stream, reply.Version, err)
-
-	reply, err = b.Send(ctx, Withdraw{Account: "42", Cents: 500})
-	fmt.Println(reply.Stream, reply.Version, err)
-
-	_, err = b.Send(ctx, Withdraw{Account: "42"})
-	fmt.Println(errors.Is(err, bus.ErrInvalidCommand), errors.Unwrap(err))
 	// Output:
 	// account-42 1 <nil>
 	// account-42 2 <nil>
@@ -112,20 +122,19 @@ func Example_withoutApp() {
 }
 
 // A command with a key takes effect once. A repeat gets the first outcome, even if that was a refusal.
-func ExampleIdempotent() {
-	ctx := context.Background()
-	b := newAccounts(func(store eventstore.OnceAppender) []bus.Middleware { return []bus.Middleware{bus.Idempotent(store)} })
+func ExampleWithKey() {
+	withAccounts(nil, func(ctx context.Context, b *bus.Bus) {
+		show := func(reply bus.Reply, err error) {
+			fmt.Printf("version %d, repeated %t, ErrFunds %t, error: %v\n", reply.Version, reply.Repeated, errors.Is(err, ErrFunds), err)
+		}
+		show(b.Send(ctx, Withdraw{Account: "42", Cents: 60}, bus.WithKey("first")))
+		show(b.Send(ctx, Deposit{Account: "42", Cents: 100}, bus.WithKey("second")))
+		show(b.Send(ctx, Deposit{Account: "42", Cents: 100}, bus.WithKey("second")))
+		show(b.Send(ctx, Withdraw{Account: "42", Cents: 60}, bus.WithKey("first")))
 
-	show := func(reply bus.Reply, err error) {
-		fmt.Printf("version %d, repeated %t, ErrFunds %t, error: %v\n", reply.Version, reply.Repeated, errors.Is(err, ErrFunds), err)
-	}
-	show(b.Send(ctx, Withdraw{Account: "42", Cents: 60}, bus.WithKey("first")))
-	show(b.Send(ctx, Deposit{Account: "42", Cents: 100}, bus.WithKey("second")))
-	show(b.Send(ctx, Deposit{Account: "42", Cents: 100}, bus.WithKey("second")))
-	show(b.Send(ctx, Withdraw{Account: "42", Cents: 60}, bus.WithKey("first")))
-
-	_, err := b.Send(ctx, Withdraw{Account: "42", Cents: 70}, bus.WithKey("first"))
-	fmt.Println("key reused:", errors.Is(err, eventstore.ErrReusedKey))
+		_, err := b.Send(ctx, Withdraw{Account: "42", Cents: 70}, bus.WithKey("first"))
+		fmt.Println("key reused:", errors.Is(err, eventstore.ErrReusedKey))
+	})
 	// Output:
 	// version 0, repeated false, ErrFunds true, error: account: not enough money
 	// version 1, repeated false, ErrFunds false, error: <nil>
@@ -144,20 +153,19 @@ func ExampleMiddleware() {
 			return reply, err
 		}
 	}
-	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware {
-		return []bus.Middleware{printOutcome, bus.Authorize(func(_ context.Context, c *bus.Command) error {
-			if c.Metadata.Actor == "" {
-				return errors.New("the sender is not signed in")
-			}
-			return nil
-		})}
+	signedIn := bus.Authorize(func(_ context.Context, c *bus.Command) error {
+		if c.Metadata.Actor == "" {
+			return errors.New("the sender is not signed in")
+		}
+		return nil
 	})
-
-	_, err := b.Send(context.Background(), Deposit{Account: "42", Cents: 100})
-	fmt.Println(err != nil)
-	ada := eventstore.WithMetadata(context.Background(), eventstore.Metadata{Actor: "ada"})
-	_, err = b.Send(ada, Deposit{Account: "42", Cents: 100})
-	fmt.Println(err != nil)
+	withAccounts([]bus.Middleware{printOutcome, signedIn}, func(ctx context.Context, b *bus.Bus) {
+		_, err := b.Send(ctx, Deposit{Account: "42", Cents: 100})
+		fmt.Println(err != nil)
+		ada := eventstore.WithMetadata(ctx, eventstore.Metadata{Actor: "ada"})
+		_, err = b.Send(ada, Deposit{Account: "42", Cents: 100})
+		fmt.Println(err != nil)
+	})
 	// Output:
 	// account.deposit ended as refused
 	// true
@@ -167,15 +175,15 @@ func ExampleMiddleware() {
 
 // Prepare encodes a command so that it can be stored, and dispatched later by any process.
 func ExampleBus_Prepare() {
-	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware { return nil })
-	ctx := eventstore.WithMetadata(context.Background(), eventstore.Metadata{Tenant: "acme", Actor: "ada"})
+	withAccounts(nil, func(ctx context.Context, b *bus.Bus) {
+		ada := eventstore.WithMetadata(ctx, eventstore.Metadata{Tenant: "acme", Actor: "ada"})
+		c, err := b.Prepare(ada, Withdraw{Account: "42", Cents: 40}, bus.WithKey("k-1"))
+		fmt.Println(c.Type, string(c.Data), err)
+		fmt.Println("ordered by", c.Target, "in scope", c.Scope, "with key", c.Key)
 
-	c, err := b.Prepare(ctx, Withdraw{Account: "42", Cents: 40}, bus.WithKey("k-1"))
-	fmt.Println(c.Type, string(c.Data), err)
-	fmt.Println("ordered by", c.Target, "in scope", c.Scope, "with key", c.Key)
-
-	_, err = b.Dispatch(context.Background(), c)
-	fmt.Println(err)
+		_, err = b.Dispatch(ctx, c)
+		fmt.Println(err)
+	})
 	// Output:
 	// account.withdraw {"Account":"42","Cents":40} <nil>
 	// ordered by account-42 in scope acme/ada with key k-1
@@ -189,21 +197,18 @@ func (Freeze) Decide(Account) ([]Event, error) { return []Event{Frozen{}}, nil }
 
 // The address selects the aggregate. A prepared command keeps its address in Target.
 func ExampleHandleAddressed() {
-	ctx := context.Background()
-	b := bus.New(bus.Config{})
-	accounts := aggregate.NewRepository(memory.New(memory.Config{}), AccountType)
-	bus.HandleAddressed(b, bus.TypeOf[Freeze]("account.freeze"), accounts, Freeze.Decide)
+	withAccounts(nil, func(ctx context.Context, b *bus.Bus) {
+		reply, err := b.Send(ctx, Freeze{"lost card"}, bus.To("42"))
+		fmt.Println(reply.Stream, reply.Version, err)
 
-	reply, err := b.Send(ctx, Freeze{"lost card"}, bus.To("42"))
-	fmt.Println(reply.Stream, reply.Version, err)
+		c, err := b.Prepare(ctx, Freeze{"lost card"}, bus.To("43"))
+		fmt.Println(c.Target, err)
+		reply, err = b.Dispatch(ctx, c)
+		fmt.Println(reply.Stream, reply.Version, err)
 
-	c, err := b.Prepare(ctx, Freeze{"lost card"}, bus.To("43"))
-	fmt.Println(c.Target, err)
-	reply, err = b.Dispatch(ctx, c)
-	fmt.Println(reply.Stream, reply.Version, err)
-
-	_, err = b.Send(ctx, Freeze{"lost card"})
-	fmt.Println(errors.Unwrap(err))
+		_, err = b.Send(ctx, Freeze{"lost card"})
+		fmt.Println(errors.Unwrap(err))
+	})
 	// Output:
 	// account-42 1 <nil>
 	// account-43 <nil>
@@ -213,11 +218,12 @@ func ExampleHandleAddressed() {
 
 // If the payload contains the aggregate's ID, To is optional and must equal that ID.
 func ExampleTo() {
-	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware { return nil })
-	for _, to := range []string{"", "42", "43"} {
-		c, err := b.Encode(Deposit{Account: "42", Cents: 100}, bus.To(to))
-		fmt.Println(c.Target, errors.Unwrap(err))
-	}
+	withAccounts(nil, func(_ context.Context, b *bus.Bus) {
+		for _, to := range []string{"", "42", "43"} {
+			c, err := b.Encode(Deposit{Account: "42", Cents: 100}, bus.To(to))
+			fmt.Println(c.Target, errors.Unwrap(err))
+		}
+	})
 	// Output:
 	// account-42 <nil>
 	// account-42 <nil>
@@ -228,18 +234,25 @@ func ExampleTo() {
 // one refund.
 func ExampleUndoes() {
 	type Refund struct{ Cents int64 }
-	b := bus.New(bus.Config{})
-	bus.Handle(b, bus.TypeOf[Refund]("payment.refund"), func(ctx context.Context, r Refund) (bus.Reply, error) {
-		c, _ := bus.CommandFrom(ctx)
-		fmt.Println("POST /refunds, Idempotency-Key:", c.Undoes)
-		return bus.Reply{}, nil
-	})
-	payment := uuid.MustParse("7d444840-9dc0-11d1-b245-5ffdce74fad2")
-	for range 2 {
-		if _, err := b.Send(context.Background(), Refund{500}, bus.Undoes(payment)); err != nil {
-			fmt.Println(err)
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{})
+		defer app.Close()
+		daybook.Handle(app, "payment.refund", func(ctx context.Context, _ string, _ Refund) (bus.Reply, error) {
+			c, _ := bus.CommandFrom(ctx)
+			fmt.Println("POST /refunds, Idempotency-Key:", c.Undoes)
+			return bus.Reply{}, nil
+		}, bus.WithoutKey())
+		if err := app.Migrate(ctx); err != nil {
+			return err
 		}
-	}
+		payment := uuid.MustParse("7d444840-9dc0-11d1-b245-5ffdce74fad2")
+		for range 2 {
+			if _, err := app.Send(ctx, "42", Refund{500}, bus.Undoes(payment)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 	// Output:
 	// POST /refunds, Idempotency-Key: 7d444840-9dc0-11d1-b245-5ffdce74fad2
 	// POST /refunds, Idempotency-Key: 7d444840-9dc0-11d1-b245-5ffdce74fad2

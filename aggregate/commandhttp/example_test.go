@@ -9,11 +9,15 @@ import (
 	"net/http/httptest"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // The domain is a seat that can be taken once.
@@ -46,59 +50,65 @@ var (
 	takeType = bus.TypeOf[Take]("seat.take")
 )
 
-// This example serves a command and a query without an App. The client sends its first request twice, as it would after
-// losing the response.
-func Example_withoutApp() {
-	store := memory.New(memory.Config{})
-	seats := aggregate.NewRepository(store, seatType)
-	commands := bus.New(bus.Config{}, bus.Idempotent(store))
-	bus.HandleAggregate(commands, takeType, seats, func(c Take) string { return c.Seat }, Take.Decide)
-
-	api, err := commandhttp.New(commandhttp.Config{
-		Bus: commands, Caller: commandhttp.Anonymous,
-		Problems: commandhttp.NewProblems("https://api.example.com/problems/", commandhttp.ProblemType{
-			Name: "taken", Status: http.StatusConflict, Title: "The seat is taken", Remedy: "choose another seat", For: ErrTaken, Code: "taken",
-		}),
-	})
-	if err != nil {
-		panic(err)
-	}
-	commandhttp.Command(api, "PUT /seats/{seat}", commandhttp.Endpoint[Take]{
-		IfMatch: commandhttp.Optional, Status: http.StatusCreated,
-		Fill:     func(r *http.Request, c *Take) error { c.Seat = r.PathValue("seat"); return nil },
-		Location: func(_ *http.Request, c Take, _ bus.Reply) string { return "/seats/" + c.Seat },
-	})
-	commandhttp.Query(api, "GET /seats/{seat}", commandhttp.Read[aggregate.Loaded[Seat]]{
-		SQLReads: commandhttp.NoSQL,
-		Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[Seat], error) {
-			return seats.Load(ctx, r.PathValue("seat"))
-		},
-		Version: func(s aggregate.Loaded[Seat]) eventstore.Version { return s.Version },
-		Render:  func(s aggregate.Loaded[Seat]) any { return map[string]string{"by": s.State.By} },
-	})
-
-	server := httptest.NewServer(api)
-	defer server.Close()
-	send := func(method, path, key, body string) {
-		r, _ := http.NewRequest(method, server.URL+path, strings.NewReader(body))
-		r.Header.Set("Content-Type", "application/json")
-		if key != "" {
-			r.Header.Set("Idempotency-Key", `"`+key+`"`)
+// This example declares a problem type for a refusal. The client sends its first request twice, as it would after losing
+// the response.
+func Example_problems() {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{})
+		defer app.Close()
+		seats := daybook.Aggregate(app, seatType)
+		bus.HandleAggregate(app.Bus(), takeType, seats, func(c Take) string { return c.Seat }, Take.Decide)
+		if err := app.Migrate(ctx); err != nil {
+			return err
 		}
-		response, err := server.Client().Do(r)
+
+		api, err := commandhttp.New(commandhttp.Config{
+			Bus: app.Bus(), Caller: commandhttp.Anonymous,
+			Problems: commandhttp.NewProblems("https://api.example.com/problems/", commandhttp.ProblemType{
+				Name: "taken", Status: http.StatusConflict, Title: "The seat is taken", Remedy: "choose another seat", For: ErrTaken, Code: "taken",
+			}),
+		})
 		if err != nil {
-			panic(err)
+			return err
 		}
-		defer response.Body.Close()
-		text, _ := io.ReadAll(response.Body)
-		fmt.Println(strings.Join(strings.Fields(fmt.Sprintln(
-			response.StatusCode, response.Header.Get("Etag"), response.Header.Get("Idempotency-Replayed"), string(text))), " "))
-	}
-	send("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
-	send("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
-	send("GET", "/seats/12A", "", "")
-	send("PUT", "/seats/12A", "k2", `{"by":"bob"}`)
-	send("PUT", "/seats/12B", "", `{"by":"bob"}`)
+		commandhttp.Command(api, "PUT /seats/{seat}", commandhttp.Endpoint[Take]{
+			IfMatch: commandhttp.Optional, Status: http.StatusCreated,
+			Fill:     func(r *http.Request, c *Take) error { c.Seat = r.PathValue("seat"); return nil },
+			Location: func(_ *http.Request, c Take, _ bus.Reply) string { return "/seats/" + c.Seat },
+		})
+		commandhttp.Query(api, "GET /seats/{seat}", commandhttp.Read[aggregate.Loaded[Seat]]{
+			SQLReads: commandhttp.NoSQL,
+			Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[Seat], error) {
+				return seats.Load(ctx, r.PathValue("seat"))
+			},
+			Version: func(s aggregate.Loaded[Seat]) eventstore.Version { return s.Version },
+			Render:  func(s aggregate.Loaded[Seat]) any { return map[string]string{"by": s.State.By} },
+		})
+
+		server := httptest.NewServer(api)
+		defer server.Close()
+		send := func(method, path, key, body string) {
+			r, _ := http.NewRequest(method, server.URL+path, strings.NewReader(body))
+			r.Header.Set("Content-Type", "application/json")
+			if key != "" {
+				r.Header.Set("Idempotency-Key", `"`+key+`"`)
+			}
+			response, err := server.Client().Do(r)
+			if err != nil {
+				panic(err)
+			}
+			defer response.Body.Close()
+			text, _ := io.ReadAll(response.Body)
+			fmt.Println(strings.Join(strings.Fields(fmt.Sprintln(
+				response.StatusCode, response.Header.Get("Etag"), response.Header.Get("Idempotency-Replayed"), string(text))), " "))
+		}
+		send("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
+		send("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
+		send("GET", "/seats/12A", "", "")
+		send("PUT", "/seats/12A", "k2", `{"by":"bob"}`)
+		send("PUT", "/seats/12B", "", `{"by":"bob"}`)
+		return nil
+	})
 	// Output:
 	// 201 "v1"
 	// 201 "v1" true

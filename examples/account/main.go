@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/projection"
@@ -57,19 +58,20 @@ func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	return pgxpool.NewWithConfig(ctx, config)
 }
 
-func run(ctx context.Context, pool *pgxpool.Pool, accountID string, out io.Writer) error {
+// newApp returns an App with the account and the views.
+func newApp(pool *pgxpool.Pool, views ...projection.Definition) (*daybook.App, *aggregate.Repository[Account, Event]) {
 	app := daybook.New(pool, daybook.Config{Schema: storeSchema})
+	app.Project(views...)
+	return app, daybook.Aggregate(app, Type)
+}
+
+func run(ctx context.Context, pool *pgxpool.Pool, accountID string, out io.Writer) error {
+	app, accounts := newApp(pool, Balances) // it is never run, so it updates no view
 	defer app.Close()
-	accounts := daybook.Aggregate(app, Type)
 	if err := app.Migrate(ctx); err != nil {
 		return err
 	}
-	store, err := app.Open(ctx)
-	if err != nil {
-		return err
-	}
 
-	// region readme-run
 	var tokens []eventstore.Token
 	for _, decide := range []func(Account) ([]Event, error){Deposit(100), Withdraw(30), Withdraw(500), Withdraw(15)} {
 		result, err := accounts.Handle(ctx, accountID, decide) // loads the state, decides and appends
@@ -82,23 +84,30 @@ func run(ctx context.Context, pool *pgxpool.Pool, accountID string, out io.Write
 			fmt.Fprintf(out, "#%d, balance %d\n", result.Version, result.State.Balance)
 			tokens = append(tokens, result.Token)
 		}
-	}
-	for _, n := range []int{1, 3} {
-		// A read model lags behind the log. Apply the events up to version n, and compare it with the aggregate.
-		if err := catchUp(ctx, pool, store, tokens[n-1], Balances); err != nil {
-			return err
+		if result.Version == 1 { // the workers stop after the first deposit
+			if err := catchUp(ctx, pool, Balances); err != nil {
+				return err
+			}
 		}
-		read, err := Balances.Get(ctx, pool, accountID, projection.AtLeast(tokens[n-1])) // waits for the token
+	}
+	compare := func(version int) error {
+		read, err := Balances.Get(ctx, pool, accountID, projection.AtLeast(tokens[version-1])) // waits for the token
 		written, loadErr := accounts.Load(ctx, accountID)
 		if err := errors.Join(err, loadErr); err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "read model at #%d: %d, write side: %d\n", n, read, written.State.Balance)
+		fmt.Fprintf(out, "read model at #%d: %d, write side: %d\n", version, read, written.State.Balance)
+		return nil
 	}
-	// endregion
+	if err := compare(1); err != nil { // the read model lags behind the log
+		return err
+	}
 
-	// A new read model, added afterwards, replays the log.
-	if err := catchUp(ctx, pool, store, tokens[2], Withdrawals); err != nil {
+	// The workers return with a new read model, which replays the log.
+	if err := catchUp(ctx, pool, Balances, Withdrawals); err != nil {
+		return err
+	}
+	if err := compare(3); err != nil {
 		return err
 	}
 	var lines []string
@@ -120,14 +129,11 @@ func run(ctx context.Context, pool *pgxpool.Pool, accountID string, out io.Write
 	return nil
 }
 
-// catchUp applies the log up to a token, to make the lag visible. A service calls App.Project and App.Run instead.
-func catchUp(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, to eventstore.Token, view projection.Definition) error {
-	if err := projection.Install(ctx, pool, view); err != nil {
+// catchUp runs workers only until the views are up to date, to make the lag visible. A service keeps its App running.
+func catchUp(ctx context.Context, pool *pgxpool.Pool, views ...projection.Definition) error {
+	workers, _ := newApp(pool, views...)
+	if err := workers.Migrate(ctx); err != nil {
 		return err
 	}
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, view)
-	if err != nil {
-		return err
-	}
-	return runner.CatchUp(ctx, to)
+	return workers.Run(ctx, workers.WaitIdle)
 }

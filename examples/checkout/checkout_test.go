@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/checkout/audit"
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
@@ -41,12 +40,7 @@ var (
 // outcomes describes each order of a run and its final status. The key is the order's position in the run.
 func (s cli) byPosition(t *testing.T, run int) map[string]string {
 	t.Helper()
-	store, err := postgres.New(t.Context(), s.pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
-	books, err := audit.Read(t.Context(), store)
+	books, err := audit.Read(t.Context(), exampletest.Store(t, s.pool))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/checkout/audit"
@@ -128,7 +129,9 @@ func effects(ctx context.Context, w sagatest.World) (lines []string, _ error) {
 }
 
 func (c *crashFixture) bus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
-	return c.shopFor(w).Bus(slog.New(slog.DiscardHandler), middleware...)
+	b := bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, append(middleware, bus.Retry(aggregate.Retry{}), bus.Idempotent(w.Store))...)
+	c.shopFor(w).RegisterCommands(b)
+	return b
 }
 
 // placeOrder returns a function that adds stock and appends the first events of the order.

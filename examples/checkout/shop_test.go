@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -12,31 +11,33 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 const secret = "s3cret"
 
-// fixture is a shop on an in-memory store.
+// fixture is a shop on a database of its own.
 type fixture struct {
 	*shop.Shop
 	bus   *bus.Bus
-	store *memory.Store
+	store daybook.Store
 }
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &fixture{store: memory.New(memory.Config{})}
-	w.Shop = shop.New(w.store, w.store.Snapshots())
-	w.bus = w.Bus(slog.New(slog.DiscardHandler))
+	app := daybook.New(exampletest.Database(t), daybook.Config{Roles: []daybook.Role{daybook.API}})
+	t.Cleanup(app.Close)
+	w := &fixture{Shop: shop.Register(app), bus: app.Bus(), store: app.Store()}
+	exampletest.Check(t, app.Migrate(t.Context()))
 	return w
 }
 
@@ -134,7 +135,7 @@ func TestShopHandOver(t *testing.T) {
 func TestBusKnowsAllCommands(t *testing.T) {
 	t.Parallel()
 	want := []string{
-		"order.cancel", "order.confirm", "order.invoice", "order.refuse-cancellation", "order.tell-customer",
+		"order.cancel", "order.confirm", "order.invoice", "order.refuse-cancellation", "order.submit", "order.tell-customer",
 		"seller.buy-label", "seller.offer", "seller.void-label", "seller.withdraw",
 		"shipping.dispatch", "stock.release", "stock.reserve", "stock.take-out",
 	}

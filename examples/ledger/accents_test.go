@@ -6,7 +6,6 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
@@ -31,10 +30,8 @@ func TestAccentsMayChangeTheirFormBetweenRows(t *testing.T) {
 	// An earlier release has stored the first entry with decomposed accents.
 	old := respell(readEntries(t, journalFile(t, rows[:2]...))[0], decomposed)
 	old.Description = decomposed(old.Description)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	exampletest.Check(t, err)
-	defer store.Close()
-	_, err = book.New(store, store.Snapshots(), nil).Post(t.Context(), journal.NewKeyer().Key(old), old, book.OpeningAccounts())
+	store := exampletest.Store(t, pool)
+	_, err := book.New(store, store, nil).Post(t.Context(), journal.NewKeyer().Key(old), old, book.OpeningAccounts())
 	exampletest.Check(t, err)
 
 	path := journalFile(t, rows...)

@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // audit checks the event log and the read models against the journal at path. Each entry must be stored exactly once,
@@ -58,11 +58,7 @@ func addPosting(t *testing.T, lines []reports.Line, p journal.Posting) []reports
 
 func auditLog(t *testing.T, pool *pgxpool.Pool, want map[string][]entry.Posting) {
 	t.Helper()
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
+	store := exampletest.Store(t, pool)
 	catalog := eventstore.Join(account.Events, entry.Events)
 	recorded, posted := make(map[string][]entry.Posting), make(map[string][]entry.Posting)
 	opened := make(map[string]int)

@@ -6,8 +6,10 @@ import (
 	"os"
 	"slices"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/book"
+	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
@@ -25,9 +27,16 @@ func defaultBatchSize(file *os.File) int {
 	return defaultBatch
 }
 
+// poster is the part of a [book.Book] that a batcher uses.
+type poster interface {
+	Entry(ctx context.Context, key string) (aggregate.Loaded[entry.Entry], error)
+	Post(ctx context.Context, key string, e journal.Entry, opts ...book.PostOption) (book.Posted, error)
+	PostAll(ctx context.Context, entries []book.Keyed, opts ...book.PostOption) (eventstore.Token, error)
+}
+
 // batcher posts entries in batches. The result is the same as posting them one by one.
 type batcher struct {
-	book    *book.Book
+	book    poster
 	options []book.PostOption
 	lag     *lagMeter
 	limit   int // entries per append

@@ -14,45 +14,49 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
+	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // oneByOne makes an import commit after each entry, for tests that interrupt it.
 const oneByOne = "--batch=1"
 
-// batchStore is a ledger in memory whose cash account must not go below zero.
-type batchStore struct {
-	*memory.Store
-	book    *book.Book
-	appends int
-	failure error // returned after an append is stored
+// batchBook is a ledger in memory whose cash account must not go below zero.
+type batchBook struct {
+	*book.Book
+	appends int   // attempted
+	failure error // returned after a batch is stored
 }
 
-func newBatchStore(t *testing.T) *batchStore {
+func newBatchBook(t *testing.T) *batchBook {
 	t.Helper()
-	s := &batchStore{Store: memory.New(memory.Config{})}
-	s.book = book.New(s, s.Snapshots(), nil, book.Cached(1<<20))
-	if _, err := s.book.Open(t.Context(), "cash", account.Open{NeverBelowZero: true}); err != nil {
+	store := memory.New(memory.Config{})
+	s := &batchBook{Book: book.New(store, store.Snapshots(), nil, book.Cached(1<<20))}
+	if _, err := s.Open(t.Context(), "cash", account.Open{NeverBelowZero: true}); err != nil {
 		t.Fatal(err)
 	}
-	s.appends = 0
 	return s
 }
 
-func (s *batchStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (s *batchBook) Post(ctx context.Context, key string, e journal.Entry, opts ...book.PostOption) (book.Posted, error) {
 	s.appends++
-	result, err := s.Store.Append(ctx, writes...)
-	return result, errors.Join(err, s.failure)
+	return s.Book.Post(ctx, key, e, opts...)
 }
 
-func (s *batchStore) importer(limit int) *importer {
+func (s *batchBook) PostAll(ctx context.Context, entries []book.Keyed, opts ...book.PostOption) (eventstore.Token, error) {
+	s.appends++
+	token, err := s.Book.PostAll(ctx, entries, opts...)
+	return token, errors.Join(err, s.failure)
+}
+
+func (s *batchBook) importer(limit int) *importer {
 	return &importer{progress: &lineProgress{stderr: io.Discard}, batcher: batcher{
-		book: s.book, lag: newLagMeter(time.Now), limit: limit, options: []book.PostOption{book.OpeningAccounts()},
+		book: s, lag: newLagMeter(time.Now), limit: limit, options: []book.PostOption{book.OpeningAccounts()},
 	}}
 }
 
 // run imports a file and describes the result.
-func (s *batchStore) run(t *testing.T, limit int, path string) string {
+func (s *batchBook) run(t *testing.T, limit int, path string) string {
 	t.Helper()
 	file, err := os.Open(path)
 	if err != nil {
@@ -64,7 +68,7 @@ func (s *batchStore) run(t *testing.T, limit int, path string) string {
 	if failure != nil {
 		failure = i.explainFailure(failure)
 	}
-	cash, err := s.book.Account(t.Context(), "cash")
+	cash, err := s.Account(t.Context(), "cash")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +98,7 @@ func TestBatchStopsAtTheBadEntry(t *testing.T) {
 			entries := append(deposits(10), "100,never,A later error,cash,1,EUR")
 			entries[at] = bad
 			path := journalFile(t, entries...)
-			got, want := newBatchStore(t).run(t, 4, path), newBatchStore(t).run(t, 1, path)
+			got, want := newBatchBook(t).run(t, 4, path), newBatchBook(t).run(t, 1, path)
 			if got != want || !strings.HasPrefix(got, fmt.Sprintf("%[1]d new, 0 known, cash %[1]d: ", at)) {
 				t.Errorf("%s at %d: got\n%s\none by one:\n%s", name, at, got, want)
 			}
@@ -118,7 +122,7 @@ func TestBatchAppends(t *testing.T) {
 		"other accent form": {deposits(1), []string{deposit(1, "Tip", 1), deposit(2, "Cafe\u0301 1", 1)}, "1 new, 1 known, cash 2", 1 + 2},
 		"byte limit":        {nil, []string{wide(1), wide(2)}, "2 new, 0 known, cash 220", 2},
 	} {
-		s := newBatchStore(t)
+		s := newBatchBook(t)
 		s.run(t, 4, journalFile(t, c.before...))
 		s.appends = 0
 		if got := s.run(t, 4, journalFile(t, c.entries...)); got != c.want+": <nil>" || s.appends != c.appends {
@@ -129,7 +133,7 @@ func TestBatchAppends(t *testing.T) {
 
 func TestUnconfirmedBatch(t *testing.T) {
 	t.Parallel()
-	s, path := newBatchStore(t), journalFile(t, deposits(6)...)
+	s, path := newBatchBook(t), journalFile(t, deposits(6)...)
 	s.failure = eventstore.ErrUnconfirmed
 	if got := s.run(t, 4, path); !strings.Contains(got, "the next 4 entries may or may not have been stored") {
 		t.Error(got)

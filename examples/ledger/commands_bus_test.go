@@ -7,22 +7,31 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
-func newBus(t *testing.T) (*bus.Bus, *book.Book, *memory.Store) {
+func newBus(t *testing.T) (*bus.Bus, *book.Book, daybook.Store) {
 	t.Helper()
-	store := memory.New(memory.Config{})
-	ledger := book.New(store, store.Snapshots(), nil, book.Cached(1<<16))
-	return commands.NewBus(store, ledger, commands.Config{}), ledger, store
+	return newBusWith(t, daybook.Config{})
+}
+
+func newBusWith(t *testing.T, cfg daybook.Config) (*bus.Bus, *book.Book, daybook.Store) {
+	t.Helper()
+	app := daybook.New(exampletest.Database(t), cfg)
+	t.Cleanup(app.Close)
+	ledger := book.Register(app)
+	commands.Register(app, ledger)
+	exampletest.Check(t, app.Migrate(t.Context()))
+	return app.Bus(), ledger, app.Store()
 }
 
 func lunch(amount string) commands.PostEntry {

@@ -11,10 +11,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
-	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/examples/shared/database"
 	"github.com/daybook-go/daybook/outbox"
@@ -109,10 +107,7 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 		config.Idempotency = []bus.IdempotentOption{bus.TellIfRunning()}
 	}
 	l.app = daybook.New(pool, config)
-	l.book = book.Of(l.app.Store(),
-		daybook.Aggregate(l.app, account.Type, l.app.Snapshots(book.SnapshotPolicy())),
-		daybook.Aggregate(l.app, entry.Type),
-		daybook.Aggregate(l.app, book.Type))
+	l.book = book.Register(l.app)
 	commands.Register(l.app, l.book)
 	l.app.Project(reports.All()...)
 	l.app.Publish(topic, channel.Publisher)

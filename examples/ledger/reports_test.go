@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
-	"github.com/daybook-go/daybook/projection"
 )
 
 func TestCompare(t *testing.T) {
@@ -38,9 +38,9 @@ func TestCompare(t *testing.T) {
 func TestFindEntry(t *testing.T) {
 	t.Parallel()
 	pool := exampletest.Database(t)
-	if err := projection.Install(t.Context(), pool, reports.All()...); err != nil {
-		t.Fatal(err)
-	}
+	app := daybook.New(pool, daybook.Config{})
+	app.Project(reports.All()...)
+	exampletest.Check(t, app.Migrate(t.Context()))
 	for _, key := range []string{"abcd" + strings.Repeat("0", 60), "abce" + strings.Repeat("f", 60), strings.Repeat("f", 64)} {
 		if _, err := pool.Exec(t.Context(), `INSERT INTO readmodels.entries VALUES ($1, '2025-01-01', '', 2, '', '')`, key); err != nil {
 			t.Fatal(err)

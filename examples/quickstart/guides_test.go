@@ -6,15 +6,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
-
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -103,7 +99,7 @@ func TestOpeningExamplesOfTheGuides(t *testing.T) {
 	}
 }
 
-// The remaining snippets are compiled, but not run.
+// The remaining snippet is compiled, but not run.
 
 func _() *eventstore.Catalog {
 	type Issued struct{ Number string }
@@ -113,31 +109,4 @@ func _() *eventstore.Catalog {
 		eventstore.Claims(number, func(e Issued) string { return e.Number }))) // new
 	// endregion
 	return events
-}
-
-func _(ctx context.Context, pool *pgxpool.Pool, serve func(context.Context, *aggregate.Repository[Account, Event]) error) error {
-	// region components
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
-		return err
-	}
-	if err := projection.Install(ctx, pool, Balances); err != nil {
-		return err
-	}
-	store, err := postgres.New(ctx, pool, postgres.Config{})
-	if err != nil {
-		return err
-	}
-	defer store.Close()
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
-	if err != nil {
-		return err
-	}
-	accounts := aggregate.NewRepository(store, AccountType)
-
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return store.Run(ctx) })
-	group.Go(func() error { return runner.Run(ctx) })
-	group.Go(func() error { return serve(ctx, accounts) })
-	return group.Wait()
-	// endregion
 }

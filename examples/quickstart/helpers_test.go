@@ -7,7 +7,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
@@ -19,14 +18,11 @@ func check(t *testing.T, err error) {
 }
 
 // runOnEmptyDatabase runs the program on an empty database, which leaves 100 cents in account "ada".
-func runOnEmptyDatabase(t *testing.T) (*pgxpool.Pool, *postgres.Store) {
+func runOnEmptyDatabase(t *testing.T) *pgxpool.Pool {
 	t.Helper()
 	pool := pgtest.Empty(t)
 	check(t, run(t.Context(), pool))
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
-	check(t, err)
-	t.Cleanup(func() { store.Close() })
-	return pool, store
+	return pool
 }
 
 func execSQL(t *testing.T, pool *pgxpool.Pool, sql string) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -59,7 +60,10 @@ func readBalance(r *http.Request, pool *pgxpool.Pool, timeout time.Duration) (Ba
 func TestQuickstart(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	pool, store := runOnEmptyDatabase(t)
+	pool := runOnEmptyDatabase(t)
+	app := daybook.New(pool, daybook.Config{})
+	register(app)
+	store := app.Store()
 	result, err := aggregate.NewRepository(store, AccountType).Handle(ctx, "ada", Withdraw{Cents: 30}.Decide)
 	if err != nil || result.State.Balance != 70 || result.Version != 2 {
 		t.Fatalf("got %+v, %v; want 70 at version 2", result, err)
@@ -68,9 +72,7 @@ func TestQuickstart(t *testing.T) {
 	request := httptest.NewRequestWithContext(ctx, http.MethodGet, "/balances/ada", nil)
 	request.SetPathValue("id", "ada")
 	request.Header.Set("Consistency-Token", result.Token.String())
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
-	check(t, err)
-	defer startWorker(t, runner.Run)()
+	defer startWorker(t, func(ctx context.Context) error { return app.Run(ctx) })()
 	if row, err := readBalance(request, pool, time.Minute); err != nil || row.Cents != 70 {
 		t.Errorf("row %+v, %v; want 70", row, err)
 	}

@@ -34,9 +34,10 @@ func TestHandlerTablesHoldEachEventOnce(t *testing.T) {
 		},
 	}
 	// endregion
-	pool, store := runOnEmptyDatabase(t)
+	deposits.Effects = projection.FromNow // the store already has a deposit
+	pool := runOnEmptyDatabase(t)
 	for ; deposits.Version <= 2; deposits.Version++ {
-		check(t, build(t.Context(), pool, store, deposits))
+		check(t, build(t.Context(), pool, Balances, deposits))
 		if got := queryInt(t, pool, "SELECT sum(cents)::bigint FROM readmodels.deposits"); got != 100 {
 			t.Errorf("version %d: sum %d, want 100", deposits.Version, got)
 		}

@@ -7,11 +7,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -39,34 +39,29 @@ var (
 	deposit  = bus.TypeOf[Deposit]("account.deposit")
 )
 
-// withStore runs an example against a temporary PostgreSQL database.
-func withStore(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, b *bus.Bus) error) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-		b := bus.New(bus.Config{}, bus.Idempotent(store))
-		bus.HandleAggregate(b, deposit, aggregate.NewRepository(store, accounts), func(d Deposit) string { return d.Account }, Deposit.Decide)
-		return f(ctx, pool, store, b)
+// withApp calls f while an App runs on a temporary database.
+func withApp(register func(*daybook.App), f func(ctx context.Context, app *daybook.App) error) {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{})
+		register(app)
+		if err := app.Migrate(ctx); err != nil {
+			return err
+		}
+		return app.Run(ctx, func(ctx context.Context) error { return f(ctx, app) })
 	})
+}
+
+func registerDeposit(app *daybook.App) {
+	bus.HandleAggregate(app.Bus(), deposit, daybook.Aggregate(app, accounts), func(d Deposit) string { return d.Account }, Deposit.Decide)
 }
 
 // This example enqueues a command and watches its operation until a dispatcher has executed it. Enqueuing it again with
 // the same key returns the same operation and has no second effect.
 func ExampleQueue() {
-	withStore(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, b *bus.Bus) error {
-		queue, err := dispatch.NewQueue(pool, dispatch.QueueConfig{Wake: store.Wake})
-		if err != nil {
-			return err
-		}
-		dispatcher, err := dispatch.NewDispatcher(pool, dispatch.Local(store.Outbox()), b, dispatch.Config{})
-		if err != nil {
-			return err
-		}
-		running, stop := context.WithCancel(ctx)
-		defer stop()
-		ended := make(chan error, 1)
-		go func() { ended <- dispatcher.Run(running) }() // run one in each worker process
-
+	withApp(registerDeposit, func(ctx context.Context, app *daybook.App) error {
+		queue := app.Queue()
 		for range 2 {
-			command, err := b.Prepare(ctx, Deposit{"42", 100}, bus.WithKey("order 7"), bus.InScope("shop"))
+			command, err := app.Bus().Prepare(ctx, Deposit{"42", 100}, bus.WithKey("order 7"), bus.InScope("shop"))
 			if err != nil {
 				return err
 			}
@@ -83,8 +78,7 @@ func ExampleQueue() {
 			}
 			fmt.Println(last.Type, last.State, last.Stream, last.Version)
 		}
-		stop()
-		return <-ended
+		return nil
 	})
 	// Output:
 	// account.deposit done account-42 1
@@ -94,12 +88,12 @@ func ExampleQueue() {
 // This example enqueues a command in the application's own transaction. The result will be sent to the topic
 // "deposits".
 func ExampleEnqueue() {
-	withStore(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store, b *bus.Bus) error {
-		command, err := b.Prepare(ctx, Deposit{"42", 100}, bus.ReplyTo("deposits"))
+	withApp(registerDeposit, func(ctx context.Context, app *daybook.App) error {
+		command, err := app.Bus().Prepare(ctx, Deposit{"42", 100}, bus.ReplyTo("deposits"))
 		if err != nil {
 			return err
 		}
-		err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		err = pgx.BeginFunc(ctx, app.Pool(), func(tx pgx.Tx) error {
 			// Run the application's own statements here.
 			return commands.Enqueue(ctx, tx, command) // call it last, just before the commit
 		})
@@ -111,11 +105,18 @@ func ExampleEnqueue() {
 
 // A handler reports its progress, which watchers of the operation see.
 func ExampleProgress() {
-	b := bus.New(bus.Config{})
-	bus.Handle(b, deposit, func(ctx context.Context, d Deposit) (bus.Reply, error) {
-		commands.Progress(ctx, 0.5, "counted half of the coins")
-		return bus.Reply{}, nil
+	register := func(app *daybook.App) {
+		daybook.Handle(app, "account.deposit", func(ctx context.Context, _ string, d Deposit) (bus.Reply, error) {
+			commands.Progress(ctx, 0.5, "counted half of the coins")
+			fmt.Println("counted", d.Cents)
+			return bus.Reply{}, nil
+		}, bus.WithoutKey())
+	}
+	withApp(register, func(ctx context.Context, app *daybook.App) error {
+		if _, err := app.Enqueue(ctx, "42", Deposit{Cents: 100}); err != nil {
+			return err
+		}
+		return app.WaitIdle(ctx)
 	})
-	fmt.Println(b.Types())
-	// Output: [account.deposit]
+	// Output: counted 100
 }

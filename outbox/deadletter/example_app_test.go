@@ -44,7 +44,7 @@ func Example() {
 			}
 			fmt.Println("needs an operator:", app.WaitIdle(ctx) != nil)
 
-			letters, err := deadletter.New(pool, deadletter.Config{})
+			letters, err := app.DeadLetters()
 			if err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -28,7 +29,7 @@ var (
 // withShop runs f on a temporary database with three orders. The projection "bookings" fails for two of them until f
 // calls fix.
 func withShop(f func(ctx context.Context, letters *deadletter.Letters, fix func()) error) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		var fixed atomic.Bool
 		bookings := projection.Projection{Name: "bookings", Version: 1, ForeignTables: true, Events: shopEvents, Handlers: []projection.Handler{
 			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[Paid]) error {
@@ -38,7 +39,10 @@ func withShop(f func(ctx context.Context, letters *deadletter.Letters, fix func(
 				return nil
 			}),
 		}}
-		if err := projection.Install(ctx, pool, bookings); err != nil {
+		app := daybook.New(pool, daybook.Config{Projections: projection.Config{Attempts: 1}, DeadLetters: deadletter.Config{Fresh: time.Millisecond}})
+		defer app.Close()
+		app.Project(bookings)
+		if err := app.Migrate(ctx); err != nil {
 			return err
 		}
 		for i, cents := range []int64{50, 500, 60} {
@@ -46,25 +50,15 @@ func withShop(f func(ctx context.Context, letters *deadletter.Letters, fix func(
 			if err != nil {
 				return err
 			}
-			if _, err := store.Append(ctx, eventstore.To(eventstore.NewStreamID("order", fmt.Sprint(i+1)), eventstore.NoStream, event)); err != nil {
+			if _, err := app.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("order", fmt.Sprint(i+1)), eventstore.NoStream, event)); err != nil {
 				return err
 			}
 		}
-		runner, err := projection.NewRunner(pool, store.Log(), projection.Config{
-			Classify: func(error) eventstore.FailureKind { return eventstore.Permanent },
-		}, bookings)
+		letters, err := app.DeadLetters()
 		if err != nil {
 			return err
 		}
-		ctx, stop := context.WithCancel(ctx)
-		done := make(chan error, 1)
-		go func() { done <- runner.Run(ctx) }()
-		letters, err := deadletter.New(pool, deadletter.Config{Fresh: time.Millisecond})
-		if err == nil {
-			err = f(ctx, letters, func() { fixed.Store(true) })
-		}
-		stop()
-		return errors.Join(err, <-done)
+		return app.Run(ctx, func(ctx context.Context) error { return f(ctx, letters, func() { fixed.Store(true) }) })
 	})
 }
 

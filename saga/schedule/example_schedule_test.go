@@ -10,20 +10,20 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// withRunner runs r until f returns.
-func withRunner(ctx context.Context, r *scheduler.Runner, f func() error) error {
-	running, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- r.Run(running) }()
-	err := f()
-	stop()
-	return errors.Join(err, <-ended)
+// withJob runs an App with the job until f returns.
+func withJob(ctx context.Context, pool *pgxpool.Pool, cfg schedule.Config, job schedule.Job, f func() error) error {
+	app := daybook.New(pool, daybook.Config{Schedules: cfg})
+	app.Schedule(job)
+	if err := app.Migrate(ctx); err != nil {
+		return err
+	}
+	return app.Run(ctx, func(context.Context) error { return f() })
 }
 
 // waitUntil polls until cond is true or ctx ends.
@@ -40,7 +40,7 @@ func waitUntil(ctx context.Context, cond func() bool) error {
 
 // This example writes a nightly report in the transaction that finishes the firing, so a crash cannot duplicate it.
 // After three nights of downtime, only the latest night's report is written.
-func Example_withoutApp() {
+func ExampleFiring_Finish() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		if _, err := pool.Exec(ctx, "CREATE TABLE reports (night date PRIMARY KEY)"); err != nil {
 			return err
@@ -61,19 +61,15 @@ func Example_withoutApp() {
 		var now atomic.Pointer[time.Time] // a fake clock; production code leaves Config.Clock unset
 		setClock := func(until time.Time) { now.Store(&until) }
 		setClock(time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC))
-		cfg := scheduler.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
+		cfg := schedule.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
 
-		runner, err := scheduler.NewRunner(pool, cfg, nightlyReport)
-		if err != nil {
-			return err
-		}
 		reports := func(n int) error {
 			return waitUntil(ctx, func() bool {
 				list, err := schedule.History(ctx, pool, "nightly-report")
 				return err == nil && len(list) == n && list[0].State == "done"
 			})
 		}
-		err = withRunner(ctx, runner, func() error {
+		err := withJob(ctx, pool, cfg, nightlyReport, func() error {
 			if err := waitUntil(ctx, func() bool { list, err := schedule.List(ctx, pool); return err == nil && len(list) == 1 }); err != nil {
 				return err
 			}
@@ -84,7 +80,7 @@ func Example_withoutApp() {
 			return err
 		}
 		setClock(time.Date(2027, 3, 30, 6, 0, 0, 0, time.UTC))
-		if err := withRunner(ctx, runner, func() error { return reports(4) }); err != nil {
+		if err := withJob(ctx, pool, cfg, nightlyReport, func() error { return reports(4) }); err != nil {
 			return err
 		}
 		list, err := schedule.History(ctx, pool, "nightly-report")
@@ -127,12 +123,8 @@ func ExampleFiring_Save() {
 		tick := func(d time.Duration) { later := now.Load().Add(d); now.Store(&later) }
 		start := time.Date(2027, 3, 26, 12, 0, 0, 0, time.UTC)
 		now.Store(&start)
-		cfg := scheduler.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
-		runner, err := scheduler.NewRunner(pool, cfg, letters)
-		if err != nil {
-			return err
-		}
-		return withRunner(ctx, runner, func() error {
+		cfg := schedule.Config{Clock: func() time.Time { return *now.Load() }, Poll: 20 * time.Millisecond}
+		return withJob(ctx, pool, cfg, letters, func() error {
 			if err := waitUntil(ctx, func() bool { list, err := schedule.List(ctx, pool); return err == nil && len(list) == 1 }); err != nil {
 				return err
 			}

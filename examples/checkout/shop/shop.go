@@ -2,8 +2,6 @@ package shop
 
 import (
 	"context"
-	"log/slog"
-	"slices"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
@@ -47,11 +45,11 @@ func Register(app *daybook.App) *Shop {
 		Parts:     daybook.Aggregate(app, seller.Type),
 	}
 	daybook.Command(app, "order.submit", s.Orders, order.Submit.Decide)
-	s.registerCommands(app.Bus())
+	s.RegisterCommands(app.Bus())
 	return s
 }
 
-// New returns a shop for use without an App. The snapshots must belong to store.
+// New returns a shop on the store of a test. The snapshots must belong to store.
 func New(store Store, snapshots snapshot.Store) *Shop {
 	return &Shop{
 		store:     store,
@@ -63,19 +61,9 @@ func New(store Store, snapshots snapshot.Store) *Shop {
 	}
 }
 
-// region bus
-
-// Bus returns a bus that executes the checkout's commands idempotently, for use without an App. The outer middleware
-// wraps the bus's own.
-func (s *Shop) Bus(logger *slog.Logger, outer ...bus.Middleware) *bus.Bus {
-	middleware := slices.Concat(outer, []bus.Middleware{bus.Retry(aggregate.Retry{}), bus.Idempotent(s.store)})
-	b := bus.New(bus.Config{Logger: logger}, middleware...)
-	s.registerCommands(b)
-	return b
-}
-
-// registerCommands uses package bus instead of [daybook.Command] because each command names its aggregate in a field.
-func (s *Shop) registerCommands(b *bus.Bus) {
+// RegisterCommands adds the commands of the sagas to b. It uses package bus instead of [daybook.Command] because each
+// command names its aggregate in a field.
+func (s *Shop) RegisterCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, order.ConfirmType, s.Orders, func(c order.Confirm) string { return c.Order }, order.Confirm.Decide)
 	bus.HandleAggregate(b, order.CancelType, s.Orders, func(c order.Cancel) string { return c.Order }, order.Cancel.Decide)
 	bus.HandleAggregate(b, order.InvoiceType, s.Orders, func(c order.Invoice) string { return c.Order }, order.Invoice.Decide,
@@ -95,8 +83,6 @@ func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleTransaction(b, shipping.DispatchType, s.store, s.dispatch) // also changes the order
 }
 
-// endregion
-
 // dispatch hands the parcel to the carrier and marks the order as sent, in one transaction. A cancelled order therefore
 // never ships.
 func (s *Shop) dispatch(_ context.Context, w *aggregate.Work, c shipping.Dispatch) (none struct{}, _ error) {
@@ -110,6 +96,3 @@ func (s *Shop) dispatch(_ context.Context, w *aggregate.Work, c shipping.Dispatc
 	}
 	return none, s.Orders.In(w, c.Order).Decide(order.Send{}.Decide)
 }
-
-// Drain waits for pending snapshots. It ignores errors, because snapshots are only an optimization.
-func (s *Shop) Drain(ctx context.Context) { _ = s.Items.Snapshots().Drain(ctx) }

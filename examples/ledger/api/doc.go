@@ -2,7 +2,7 @@
 // statements and searches use read models, which another process updates. Package commandhttp defines the request
 // handling and most status codes.
 //
-//	handler, err := api.New(api.Config{Bus: commands.NewBus(store, ledger, commands.Config{}), Book: ledger, Store: store, DB: pool})
+//	handler, err := api.New(api.Config{Bus: app.Bus(), Book: ledger, Store: store, DB: pool})
 //	err = (&http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}).ListenAndServe()
 //
 // The routes are:

@@ -14,8 +14,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/examples/ledger/api"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
@@ -57,9 +58,8 @@ func TestMethodsAndPaths(t *testing.T) {
 // privateAmount has too many digits to match the seconds of a timestamp in the log.
 const privateAmount = "731946.25"
 
-// brokenStore is a store and a database whose operations return err, or panic if err is nil.
+// brokenStore stands for the store and the database of an API. Its operations return err, or panic if err is nil.
 type brokenStore struct {
-	*memory.Store
 	err error
 }
 
@@ -70,21 +70,14 @@ func (b brokenStore) fail() error {
 	return b.err
 }
 
-func (b brokenStore) Append(context.Context, ...eventstore.Write) (eventstore.AppendResult, error) {
-	return eventstore.AppendResult{}, b.fail()
+// failCommands is a middleware that fails in place of the handlers.
+func (b brokenStore) failCommands(bus.Handler) bus.Handler {
+	return func(context.Context, *bus.Command) (bus.Reply, error) { return bus.Reply{}, b.fail() }
 }
-func (b brokenStore) AppendOnce(context.Context, eventstore.Claim, eventstore.Outcome, ...eventstore.Write) (eventstore.Outcome, error) {
-	return eventstore.Outcome{}, b.fail()
-}
-func (b brokenStore) WithStreamsLocked(context.Context, *eventstore.Claim, []eventstore.StreamID, func(context.Context, eventstore.LockedStreams) error) error {
-	return b.fail()
-}
+
 func (b brokenStore) Query(context.Context, string, ...any) (pgx.Rows, error) { return nil, b.fail() }
-func (b brokenStore) HeadToken(context.Context) (eventstore.Token, error) {
-	return eventstore.Token{}, b.fail()
-}
-func (b brokenStore) Epoch() uuid.UUID { return uuid.UUID{1} }
-func (b brokenStore) Partitions() int  { return 64 }
+func (b brokenStore) Epoch() uuid.UUID                                        { return uuid.UUID{1} }
+func (b brokenStore) Partitions() int                                         { return 64 }
 func (b brokenStore) Health(context.Context) eventstore.Health {
 	return eventstore.Health{State: "unreachable", Reason: b.fail().Error()}
 }
@@ -93,6 +86,7 @@ func (b brokenStore) Health(context.Context) eventstore.Health {
 func TestFaultsHidePrivateData(t *testing.T) {
 	exampletest.Long(t)
 	t.Parallel()
+	pool := exampletest.Database(t)
 	for name, c := range map[string]struct {
 		err    error
 		status int
@@ -106,11 +100,14 @@ func TestFaultsHidePrivateData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			store := brokenStore{memory.New(memory.Config{}), c.err}
+			store := brokenStore{c.err}
 			w := &fixture{log: new(safeBuffer)}
-			ledger := book.New(store, store.Snapshots(), nil)
+			app := daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler), Middleware: []bus.Middleware{store.failCommands}})
+			t.Cleanup(app.Close)
+			ledger := book.Register(app)
+			commands.Register(app, ledger)
 			w.config = api.Config{
-				Bus: commands.NewBus(store, ledger, commands.Config{}), Book: ledger, Store: store, DB: store,
+				Bus: app.Bus(), Book: ledger, Store: store, DB: store,
 				Logger: slog.New(slog.NewTextHandler(w.log, nil)),
 			}
 			w.buildHandler(t)

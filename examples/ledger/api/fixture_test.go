@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -25,49 +26,40 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
-	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/projection"
 )
 
 // fixture is an API on its own database. Its read models advance only in catchUp.
 type fixture struct {
 	http.Handler
+	app    *daybook.App
 	pool   *pgxpool.Pool
 	store  *postgres.Store
 	book   *book.Book
-	runner *projection.Runner
-	bus    *bus.Bus
 	config api.Config
 	log    *safeBuffer
 }
 
+// newApp returns the ledger's App.
+func newApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config) (*daybook.App, *book.Book) {
+	app := daybook.New(pool, cfg)
+	t.Cleanup(app.Close)
+	ledger := book.Register(app)
+	commands.Register(app, ledger)
+	app.Project(reports.All()...)
+	return app, ledger
+}
+
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &fixture{pool: exampletest.Database(t), log: new(safeBuffer)}
-	if err := projection.Install(t.Context(), w.pool, reports.All()...); err != nil {
-		t.Fatal(err)
-	}
-	var err error
-	if w.store, err = postgres.New(t.Context(), w.pool, postgres.Config{}); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(w.store.Close)
-	if w.runner, err = projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, reports.All()...); err != nil {
-		t.Fatal(err)
-	}
-	w.book = book.New(w.store, w.store.Snapshots(), nil, book.Cached(1<<20))
-	t.Cleanup(func() {
-		if err := w.book.Drain(context.WithoutCancel(t.Context())); err != nil {
-			t.Error(err)
-		}
-	})
+	pool := exampletest.Database(t)
+	app, ledger := newApp(t, pool, daybook.Config{Roles: []daybook.Role{daybook.API}, Idempotency: []bus.IdempotentOption{bus.TellIfRunning()}})
+	exampletest.Check(t, app.Migrate(t.Context()))
+	store, err := app.Open(t.Context())
+	exampletest.Check(t, err)
+	w := &fixture{app: app, pool: pool, store: store, book: ledger, log: new(safeBuffer)}
 	logger := slog.New(slog.NewTextHandler(w.log, nil))
-	w.bus = commands.NewBus(w.store, w.book, commands.Config{TellIfRunning: true})
-	queue, err := dispatch.NewQueue(w.pool, dispatch.QueueConfig{Wake: w.store.Wake})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.config = api.Config{Bus: w.bus, Book: w.book, Store: w.store, DB: w.pool, Operations: queue, Logger: logger}
+	w.config = api.Config{Bus: app.Bus(), Book: ledger, Store: store, DB: pool, Operations: app.Queue(), Logger: logger}
 	w.buildHandler(t)
 	return w
 }
@@ -90,9 +82,11 @@ func (w *fixture) catchUp(t *testing.T, token string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.runner.CatchUp(t.Context(), parsed); err != nil {
-		t.Fatal(err)
-	}
+	worker, _ := newApp(t, w.pool, daybook.Config{Roles: []daybook.Role{daybook.Projections}})
+	exampletest.Check(t, worker.Run(t.Context(), func(ctx context.Context) error {
+		waiter := projection.NewWaiter(w.pool, projection.WaiterConfig{})
+		return waiter.WaitFor(ctx, parsed, reports.Balances, reports.Movements, reports.Entries, reports.Postings)
+	}))
 }
 
 func (w *fixture) countEvents(t *testing.T) (n int) {
@@ -186,9 +180,11 @@ func (s *safeBuffer) String() string {
 	return s.b.String()
 }
 
-// getInFakeTime serves a GET request with a clock that stands still during queries, so reply.took is exact.
+// getInFakeTime serves a GET request with a clock that stands still during queries, so reply.took is exact. The
+// fixture takes no commands afterwards.
 func (w *fixture) getInFakeTime(t *testing.T, path string, headers ...string) (a reply) {
 	t.Helper()
+	w.app.Close() // an open App would report the read from a goroutine that outlives the fake time
 	synctest.Test(t, func(t *testing.T) {
 		conn, err := pgx.ConnectConfig(t.Context(), w.pool.Config().ConnConfig) // a pool cannot be shared with real time
 		if err != nil {

@@ -10,19 +10,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/api"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
-	"github.com/daybook-go/daybook/internal/command/dispatch"
 )
 
 // startDispatcher executes asynchronous commands until the test ends.
 func (w *fixture) startDispatcher(t *testing.T) {
 	t.Helper()
-	dispatcher, err := dispatch.NewDispatcher(w.pool, dispatch.Local(w.store.Outbox()), w.bus, dispatch.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	dispatcher, _ := newApp(t, w.pool, daybook.Config{Roles: []daybook.Role{daybook.Sagas}})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- dispatcher.Run(ctx) }()

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/account"
@@ -62,7 +63,15 @@ type options struct{ cacheBytes int }
 // accounts repeatedly.
 func Cached(bytes int) Option { return func(o *options) { o.cacheBytes = bytes } }
 
-// New returns a Book on store, for use without an App. snapshots must belong to the same store. Snapshot failures do not
+// Register adds the ledger's aggregates to app, and returns their Book.
+func Register(app *daybook.App) *Book {
+	return Of(app.Store(),
+		daybook.Aggregate(app, account.Type, app.Snapshots(SnapshotPolicy())),
+		daybook.Aggregate(app, entry.Type),
+		daybook.Aggregate(app, Type))
+}
+
+// New returns a Book on store, such as one in memory. snapshots must belong to the same store. Snapshot failures do not
 // fail commands; logger receives one line when they begin and one when they end. A nil logger means [slog.Default].
 func New(store aggregate.Store, snapshots snapshot.Store, logger *slog.Logger, opts ...Option) *Book {
 	var o options
@@ -76,10 +85,6 @@ func New(store aggregate.Store, snapshots snapshot.Store, logger *slog.Logger, o
 		aggregate.NewRepository(store, entry.Type),
 		aggregate.NewRepository(store, Type))
 }
-
-// Drain waits until the pending snapshots are written or ctx ends. Call it before closing the store. An App
-// does that itself.
-func (b *Book) Drain(ctx context.Context) error { return b.accounts.Snapshots().Drain(ctx) }
 
 // Posted is the result of posting an entry.
 type Posted struct {

@@ -1,8 +1,8 @@
 // Package commands defines the ledger's commands and their handlers. Commands are serializable, so they can be sent over
-// HTTP or through the outbox. Add them to an App with [Register], or create a standalone bus:
+// HTTP or through the outbox. Add them to an App with [Register]:
 //
-//	b := commands.NewBus(store, ledger, commands.Config{})
-//	reply, err := b.Send(ctx, commands.OpenAccount{Name: "assets:cash", NeverBelowZero: true}, bus.WithKey("k1"))
+//	commands.Register(app, book.Register(app))
+//	reply, err := app.Bus().Send(ctx, commands.OpenAccount{Name: "assets:cash", NeverBelowZero: true}, bus.WithKey("k1"))
 //
 // # Guarantees
 //

@@ -94,7 +94,7 @@ var Entries = projection.View[string, Summary]{
 	Indexes: [][]string{{"date"}},
 }
 
-// All returns all views, for App.Project or projection.NewRunner.
+// All returns all views, for App.Project.
 func All() []projection.Definition {
 	return []projection.Definition{Balances, Movements, Entries, Postings}
 }

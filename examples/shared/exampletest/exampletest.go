@@ -8,6 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"log/slog"
+
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -24,6 +27,13 @@ func Database(t testing.TB) *pgxpool.Pool {
 func EmptyDatabase(t testing.TB) *pgxpool.Pool {
 	t.Helper()
 	return pgtest.Empty(t)
+}
+
+// Store returns the event store of a migrated database, through an App without registrations.
+func Store(t testing.TB, pool *pgxpool.Pool) daybook.Store {
+	app := daybook.New(pool, daybook.Config{Roles: []daybook.Role{daybook.API}, Logger: slog.New(slog.DiscardHandler)})
+	t.Cleanup(app.Close)
+	return app.Store()
 }
 
 // URL returns the connection URL of a pool's database, including the password.
