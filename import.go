@@ -20,7 +20,7 @@ type ImportOptions struct {
 	// result. A stream differs if it has another event at a version, as after a command, or was closed or deleted. Default
 	// false: such a stream is an error.
 	LeaveOutChanged bool
-	// RunEffects lets hooks, handlers, windows, sagas and reactors treat the events as new ones. Default false: read
+	// RunEffects lets handlers, windows, sagas and reactors treat the events as new ones. Default false: read
 	// models apply the events, and nothing else happens.
 	RunEffects bool
 	// Publish sends the events through the App's routes. Default false: brokers do not receive them.

@@ -56,10 +56,10 @@ func TestLostEventsAreFoundUnderOtherChoices(t *testing.T) {
 		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 		testLostEvents(t, pool, livetest.Store(t, livetest.Connect(t, config), postgres.Config{MaxConns: 4, TransactionPooler: true}))
 	})
-	t.Run("hook", func(t *testing.T) {
+	t.Run("inline handler", func(t *testing.T) {
 		pool := pgtest.New(t)
 		cfg := postgres.Config{MaxConns: 4}
-		cfg.Hooks = append(cfg.Hooks, func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil })
+		cfg.Inline = livetest.InlineFunc(func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil })
 		testLostEvents(t, pool, livetest.Store(t, pool, cfg))
 	})
 	t.Run("wrapper", func(t *testing.T) {

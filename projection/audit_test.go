@@ -119,7 +119,7 @@ func TestAuditOfInlineViewsIgnoresOpenAppends(t *testing.T) {
 	v, changed := scaledSums("sums", byParity, 1), scaledSums("sums", byParity, 2)
 	v.Inline, changed.Inline = true, true
 	w := newFixture(t, v)
-	w.store = livetest.Store(t, w.pool, postgres.Config{Hooks: []postgres.Hook{Inline(v)}})
+	w.store = livetest.Store(t, w.pool, postgres.Config{Inline: ForStore(v)})
 	w.append("a", added{1})
 	tx, err := w.pool.Begin(t.Context())
 	livetest.Check(t, err)

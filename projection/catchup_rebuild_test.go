@@ -52,7 +52,7 @@ func TestCatchUpFinishesInlineAndScopedRebuilds(t *testing.T) {
 	t.Parallel()
 	inline := inlineTally(1)
 	scoped := counts("scoped")
-	w := newFixture(t, inline, scoped).withHook(Inline(inline))
+	w := newFixture(t, inline, scoped).withInline(inline)
 	first := w.append("a", added{1})
 	last := w.append("a", added{10})
 

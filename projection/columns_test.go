@@ -32,7 +32,7 @@ func putRow[K, S comparable](w *fixture, name string, key K, state S) error {
 	if err := Install(ctx, w.pool, v); err != nil {
 		return err
 	}
-	store := livetest.Store(w.t, w.pool, postgres.Config{Hooks: []postgres.Hook{Inline(v)}})
+	store := livetest.Store(w.t, w.pool, postgres.Config{Inline: ForStore(v)})
 	if _, err := store.Append(ctx, eventstore.To(stream("a"), eventstore.AnyVersion, encode(w.t, added{})...)); err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@
 //	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
 //	err = runner.Run(ctx)
 //
-// A projection with Inline set runs in the transaction that appends the events instead; see [Inline].
+// A projection with Inline set runs in the transaction that appends the events instead; see [View.Inline].
 //
 // # Read it
 //

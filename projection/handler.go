@@ -62,8 +62,9 @@ type Projection struct {
 	// "tenant", and its handlers read the rows of all tenants, in all read models. Otherwise each table and each unique
 	// key must have that column, and a handler sees only the rows of its event's tenant.
 	Global bool
-	// Inline makes the handlers run in the transaction of each append, through the [Inline] hook, instead of in a
-	// [Runner].
+	// Inline makes the handlers run in the transaction of each append instead of in a [Runner]. An error or a panic fails
+	// the append. The handlers miss events that are appended without them, such as by a manual INSERT, so install the
+	// projection before the first event of its types.
 	Inline bool
 	// StoreSchema is the schema of the event store. Default "daybook".
 	StoreSchema string

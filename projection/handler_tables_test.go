@@ -213,7 +213,10 @@ func TestInlineHandlerTablesRestoreTheSearchPath(t *testing.T) {
 	w := newFixture(t, p)
 	before := queryValue[string](w, "SHOW search_path")
 	var cfg postgres.Config
-	cfg.Hooks = append(cfg.Hooks, Inline(p), func(_ context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+	cfg.Inline = livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+		if err := ForStore(p).Apply(ctx, tx, events); err != nil {
+			return err
+		}
 		if after := livetest.QueryValue[string](t, tx, "SHOW search_path"); after != before {
 			t.Errorf("search_path is %s, want %s", after, before)
 		}

@@ -21,7 +21,7 @@ func newInlineFixture(t *testing.T, defs ...Definition) *fixture {
 	if err := Install(t.Context(), pool, defs...); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, pool, postgres.Config{Hooks: []postgres.Hook{Inline(defs...)}})
+	store := livetest.Store(t, pool, postgres.Config{Inline: ForStore(defs...)})
 	return &fixture{t, pool, store}
 }
 
@@ -130,7 +130,7 @@ func TestInlineHandlerRejectsExistingEvents(t *testing.T) {
 			t.Errorf("got panic %v, want one about the Inline field", r)
 		}
 	}()
-	Inline(counts("async"))
+	ForStore(counts("async"))
 }
 
 func TestSetEpochRestoresInlineTrigger(t *testing.T) {
@@ -141,6 +141,6 @@ func TestSetEpochRestoresInlineTrigger(t *testing.T) {
 	livetest.Exec(t, w.pool, "DROP TRIGGER queue_inline ON daybook.events")
 	_, err := postgres.SetEpoch(t.Context(), w.pool, "", postgres.EpochKeep)
 	livetest.Check(t, err)
-	w.withHook(Inline(v)).append("s0", added{2})
+	w.withInline(v).append("s0", added{2})
 	w.wantTally(1)
 }

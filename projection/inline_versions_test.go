@@ -39,11 +39,6 @@ func failingTally(version int) View[string, count] {
 	return v
 }
 
-// withHook returns a second store on the same database that runs hook. It simulates another process.
-func (w *fixture) withHook(hook postgres.Hook) *fixture {
-	return &fixture{w.t, w.pool, livetest.Store(w.t, w.pool, postgres.Config{Hooks: []postgres.Hook{hook}})}
-}
-
 // appendDuring runs two writers per process, which append to shared streams before, during and after f.
 func appendDuring(t *testing.T, f func(), processes ...*fixture) {
 	t.Helper()
@@ -354,7 +349,7 @@ func TestInlineRebuildOfSameVersion(t *testing.T) {
 		t.Run(fmt.Sprint("lacksView=", lacksView), func(t *testing.T) {
 			t.Parallel()
 			w, v := newFixture(t), inlineTally(1)
-			old, next := w.withHook(Inline(v)), w.withInline(v)
+			old, next := w.withInline(v), w.withInline(v)
 			if lacksView {
 				old = w
 				old.append("s0", added{1})

@@ -123,7 +123,7 @@ func TestDefinitionInstalledAgainAfterALateDeployment(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newFixture(t, inlineTally(1))
-	d, old := deployment{fixture: w}, w.withHook(Inline(inlineTally(1)))
+	d, old := deployment{fixture: w}, w.withInline(inlineTally(1))
 	w.install(inlineTally(2))
 	w.exec("UPDATE daybook.projection_versions SET seen_until = (CASE version WHEN 1 THEN 'infinity' ELSE '-infinity' END)::timestamptz")
 	switcher := versions.Switcher{Lease: time.Nanosecond}

@@ -28,7 +28,7 @@ func TestALargeTenantIsRebuiltInBoundedParts(t *testing.T) {
 	_, err := tenantsql.Enable(t.Context(), pool, "daybook")
 	livetest.Check(t, err)
 	livetest.Check(t, tenantsql.Table{DB: pool, Schema: "daybook"}.Add(t.Context(), "acme"))
-	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{Hooks: []postgres.Hook{Inline(v)}})}
+	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{Inline: ForStore(v)})}
 	w.install(v)
 	for from := 0; from < keys; from += 250 {
 		var events []any

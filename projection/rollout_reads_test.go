@@ -47,7 +47,7 @@ func TestRetiredInlineVersionIsReadWhileEventsAreQueued(t *testing.T) {
 	v1, v2 := documentView(1, sumOnly{1}), documentView(2, struct{ Sum string }{"two"})
 	v1.Inline, v2.Inline = true, true
 	w := newFixture(t, v1)
-	w.withHook(Inline(v1)).append("a", added{1})
+	w.withInline(v1).append("a", added{1})
 	_, err := versions.Poll(t.Context(), w.pool, time.Hour, []registry.Ref{registry.Ref(v1.ConsumerRef())})
 	livetest.Check(t, err)
 	w.exec("UPDATE daybook.projection_versions SET fields = NULL") // as after an upgrade
@@ -55,7 +55,7 @@ func TestRetiredInlineVersionIsReadWhileEventsAreQueued(t *testing.T) {
 	w.start(w.runner(Config{Inline: []Definition{v2}}))
 	livetest.Until(t, w.pool, "the switch", "SELECT role = 'retired' FROM daybook.projection_versions WHERE version = 1")
 	for _, writer := range []Definition{v2, v1, v2} {
-		w.withHook(Inline(writer)).append("a", added{1})
+		w.withInline(writer).append("a", added{1})
 		wantRow(t, w.pool, v1, inDocument[sumOnly]{sumOnly{1}})
 	}
 }

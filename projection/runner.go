@@ -79,7 +79,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Observer is notified of batches, failures and blocked partition keys. Default: none.
 	Observer eventstore.Observer
-	// Inline lists inline views that this runner rebuilds, switches and verifies. The [Inline] hook still applies their
+	// Inline lists inline views that this runner rebuilds, switches and verifies. The store still applies their
 	// events. A runner may have only inline views.
 	Inline []Definition
 	// Mirrors lists the mirrors of the runner's views; see [Mirror.Install]. With an App, use App.Mirror.
@@ -165,7 +165,7 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 			d.panics.logger = inner.Logger
 			inline = append(inline, d)
 		case d.inline:
-			f.Add(fmt.Errorf("projection: define %s: Inline: is true: pass it to the Inline hook, not to a Runner", d))
+			f.Add(fmt.Errorf("projection: define %s: Inline: is true: pass it to App.Project, not to a Runner", d))
 		case listed:
 			f.Addf("Config.Inline: %s is not inline: pass it as an argument instead", d)
 		case d.fromLog && !carriesLog(source):

@@ -18,7 +18,7 @@ func TestSearchRefusesOnlyMarksThatAreSlowToSort(t *testing.T) {
 	t.Parallel()
 	v := searchedBooks()
 	v.Inline = true
-	w := newFixture(t, v).withHook(Inline(v))
+	w := newFixture(t, v).withInline(v)
 	slow := markRun("\u0301", "\u0323", 1000)
 	short := markRun("\u0301", "\u0323", 100)
 	for name, event := range map[string]any{

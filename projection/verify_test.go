@@ -146,7 +146,7 @@ func TestVerifyAndRepairUnderLoad(t *testing.T) {
 			w := newFixture(t, v)
 			if v.Inline {
 				var cfg postgres.Config
-				cfg.Hooks = append(cfg.Hooks, Inline(v))
+				cfg.Inline = ForStore(v)
 				w.store = livetest.Store(t, w.pool, cfg)
 			} else {
 				w.start(w.runner(Config{BatchSize: 3}, v))
@@ -268,7 +268,7 @@ func TestChecksOmitQueuedInlineEvents(t *testing.T) {
 	w := newFixture(t)
 	w.append("a", added{1})
 	w.install(v)
-	w.append("a", added{10}) // this store lacks the hook
+	w.append("a", added{10}) // this store lacks the view
 	c := checksOf(w, v)
 	c.want("")
 	c.repair("a")

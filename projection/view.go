@@ -79,7 +79,12 @@ type View[K comparable, S any] struct {
 	// or the scale of a decimal. The view then continues from its rows, instead of reading their streams again. If the
 	// declaration is false, the rows are wrong. Setting it needs no new Version.
 	IgnoreDetails bool
-	// Inline makes the view run in the transaction of each append, through the [Inline] hook, instead of in a [Runner].
+	// Inline makes the view run in the transaction of each append instead of in a [Runner], so its rows are never older
+	// than the log. An error or a panic in a fold fails the append. Appends that change the same row wait for each other.
+	//
+	// The database queues the events that are appended without the view, such as by a manual INSERT. The next append folds
+	// them before its own, and so do the App's workers. If more than 256 events are queued or one of them fails, the append
+	// still succeeds, and its events join the queue. Read with [AtLeast] to wait for them.
 	Inline bool
 	// Global makes all tenants share the rows, in a store with tenants. Reads then need no tenant. The folds receive
 	// stored stream IDs, so [ByStream] gives "acme/42"; other equal keys of two tenants name the same row. Changing it

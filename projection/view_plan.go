@@ -108,7 +108,7 @@ func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) 
 
 // plan decodes the events and collects their keys and folds, without using the database. The caller adds the rows.
 func (c *compiled) plan(events []eventstore.RecordedEvent) (*viewPlan, error) {
-	c = c.in(len(events) > 0 && tenancy.Of(&events[0].EventData) != "") // the inline hook knows the store only by its events
+	c = c.in(len(events) > 0 && tenancy.Of(&events[0].EventData) != "") // an inline view knows the store only by its events
 	p := &viewPlan{c: c, keys: make([]rowKey, 0, len(events)), index: keyIndex{sizeHint: len(events)}}
 	if err := p.addEvents(events); err != nil {
 		return nil, err

@@ -129,7 +129,7 @@ func TestWatchOfInlineViewShowsOnlyCommits(t *testing.T) {
 	v.Inline, v.Schema, v.StoreSchema = true, "other_models", "other_store"
 	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: v.StoreSchema}))
 	livetest.Check(t, Install(t.Context(), pool, v))
-	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{Schema: v.StoreSchema, Hooks: []postgres.Hook{Inline(v)}})}
+	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{Schema: v.StoreSchema, Inline: ForStore(v)})}
 	w.append("a", added{1})
 	a := startWatch(t, pool, v, "a")
 	a.want(tallyRow{1})

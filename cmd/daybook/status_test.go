@@ -79,7 +79,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 	if err := projection.Install(ctx, pool, followed, inline); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(inline)}})
+	store := livetest.Store(t, pool, postgres.Config{Inline: projection.ForStore(inline)})
 	var tokens []eventstore.Token
 	for i := range 10 {
 		event, err := accountEvents.Encode(opened{int64(i)})

@@ -113,14 +113,18 @@ func TestImportRepeatsNoEffectInHooks(t *testing.T) {
 	livetest.Exec(t, s.pool, `CREATE TABLE public.seen (projection text, id text, replaying boolean)`)
 	inline := mailer("inline", true, new(atomic.Bool))
 	livetest.Check(t, projection.Install(ctx, s.pool, inline))
+	handlers := projection.ForStore(inline)
 	hook := func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+		if err := handlers.Apply(ctx, tx, events); err != nil {
+			return err
+		}
 		var mails []outbox.Message
 		for _, e := range events {
 			mails = append(mails, outbox.Message{Topic: "hook", Key: e.Stream.ID, Type: "mail"})
 		}
 		return outbox.Enqueue(ctx, tx, mails...)
 	}
-	store := livetest.Store(t, s.pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(inline), hook}})
+	store := livetest.Store(t, s.pool, postgres.Config{Inline: livetest.InlineFunc(hook)})
 	old := livetest.Store(t, source.pool, postgres.Config{})
 	_, err := store.Import(ctx, old.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{})
 	livetest.Check(t, err)

@@ -19,14 +19,12 @@ import (
 func TestTwoAppendsInOneTransaction(t *testing.T) {
 	t.Parallel()
 	var seen []eventstore.Version
-	store, pool := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
-		func(_ context.Context, _ pgx.Tx, events []eventstore.RecordedEvent) error {
-			for _, e := range events {
-				seen = append(seen, e.Version)
-			}
-			return nil
-		},
-	}})
+	store, pool := freshStore(t, postgres.Config{Inline: livetest.InlineFunc(func(_ context.Context, _ pgx.Tx, events []eventstore.RecordedEvent) error {
+		for _, e := range events {
+			seen = append(seen, e.Version)
+		}
+		return nil
+	})})
 	id := newStream("twice")
 	tx := beginTx(t, pool)
 	in := store.WithTx(tx)

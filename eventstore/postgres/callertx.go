@@ -40,16 +40,16 @@ func (s *Store) wakeAll(ctx context.Context) {
 	}
 }
 
-// appendInCallerTx runs p and the hooks in the transaction of ctx. After an error, nothing of p remains.
+// appendInCallerTx runs p and its inline projections in the transaction of ctx. After an error, nothing of p remains.
 func (s *Store) appendInCallerTx(ctx context.Context, p *plan) error {
 	p.reset()
 	p.inSavepoint = true
-	var hookErr error
+	var inlineErr error
 	err := s.callers.Write(ctx, s.batchInTx(p, true), func(ctx context.Context, tx pgx.Tx) error {
-		hookErr = s.runHooks(ctx, tx, p)
-		return hookErr
+		inlineErr = s.runInline(ctx, tx, p)
+		return inlineErr
 	})
-	if err != nil && hookErr == nil {
+	if err != nil && inlineErr == nil {
 		err = wrapAppend(err)
 	}
 	noRange := errors.Is(err, ErrNoRange)

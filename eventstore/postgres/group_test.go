@@ -361,10 +361,8 @@ func TestIneligibleAppendsSkipGroupCommit(t *testing.T) {
 
 	prepared := pool.Config()
 	prepared.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) { return true, nil }
-	hook := func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil }
 	for name, s := range map[string]*postgres.Store{
 		"DisableGroupCommit": openStore(t, pool, postgres.Config{DisableGroupCommit: true}),
-		"Hooks":              openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{hook}}),
 		"PrepareConn":        openStore(t, livetest.Connect(t, prepared), postgres.Config{}),
 	} {
 		if s.HasGroupCommit() {

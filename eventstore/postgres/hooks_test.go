@@ -12,17 +12,18 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // runWithHook runs test twice: with Store.Append, and with appends in a caller's transaction.
-func runWithHook(t *testing.T, hook postgres.Hook, test func(t *testing.T, store *postgres.Store, pool *pgxpool.Pool, do func(...eventstore.Write) error)) {
+func runWithHook(t *testing.T, hook livetest.InlineFunc, test func(t *testing.T, store *postgres.Store, pool *pgxpool.Pool, do func(...eventstore.Write) error)) {
 	t.Helper()
 	for _, own := range []bool{true, false} {
 		name := map[bool]string{true: "Append", false: "WithTx"}[own]
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			store, pool := freshStore(t, postgres.Config{Hooks: []postgres.Hook{hook}})
+			store, pool := freshStore(t, postgres.Config{Inline: hook})
 			test(t, store, pool, func(writes ...eventstore.Write) error {
 				if own {
 					_, err := store.Append(context.Background(), writes...)
@@ -135,11 +136,9 @@ func TestHookSeesPoolSettings(t *testing.T) {
 		c.ConnConfig.RuntimeParams["enable_seqscan"], c.ConnConfig.RuntimeParams["jit"] = "off", "off"
 	}))
 	var seen string
-	store := openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			return tx.QueryRow(ctx, `SELECT current_setting('enable_seqscan') || ' ' || current_setting('jit')`).Scan(&seen)
-		},
-	}})
+	store := openStore(t, pool, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		return tx.QueryRow(ctx, `SELECT current_setting('enable_seqscan') || ' ' || current_setting('jit')`).Scan(&seen)
+	})})
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 	if seen != "off off" {
 		t.Errorf("got enable_seqscan and jit %s inside the hook, want off off", seen)
@@ -150,12 +149,10 @@ func TestHookSeesPoolSettings(t *testing.T) {
 // ErrUnconfirmed.
 func TestAppendFailsWhenHookIgnoresSQLError(t *testing.T) {
 	t.Parallel()
-	store, _ := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			_, _ = tx.Exec(ctx, `SELECT 1/0`)
-			return nil
-		},
-	}})
+	store, _ := freshStore(t, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		_, _ = tx.Exec(ctx, `SELECT 1/0`)
+		return nil
+	})})
 	id := newStream("s")
 	_, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	if err == nil || errors.Is(err, eventstore.ErrUnconfirmed) || !strings.HasPrefix(err.Error(), "postgres: append: ") {

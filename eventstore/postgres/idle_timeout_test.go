@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // A frozen process does not hold its stream locks forever. When it resumes, its append stores nothing and can be
@@ -48,21 +49,19 @@ func TestIdleTimeoutReleasesLockedStreams(t *testing.T) {
 func TestIdleTimeoutAbortsStalledHook(t *testing.T) {
 	t.Parallel()
 	other, pool := freshStore(t, postgres.Config{})
-	store := openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			stored := mustAppend(t, other, eventstore.To(newStream("other"), eventstore.NoStream, newEvent("other")))
-			for { // Wait until the safe head passes this append.
-				switch head, err := other.SafeHead(t.Context()); {
-				case err != nil:
-					return err
-				case head.Before(stored.Token.Marks()[0].Position):
-					continue
-				}
-				_, err := tx.Exec(ctx, "SELECT 1")
+	store := openStore(t, pool, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		stored := mustAppend(t, other, eventstore.To(newStream("other"), eventstore.NoStream, newEvent("other")))
+		for { // Wait until the safe head passes this append.
+			switch head, err := other.SafeHead(t.Context()); {
+			case err != nil:
 				return err
+			case head.Before(stored.Token.Marks()[0].Position):
+				continue
 			}
-		},
-	}})
+			_, err := tx.Exec(ctx, "SELECT 1")
+			return err
+		}
+	})})
 	store.SetIdleLimit(200 * time.Millisecond)
 	id := newStream("late")
 	if _, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, newEvent("late"))); err == nil {

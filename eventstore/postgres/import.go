@@ -31,7 +31,7 @@ type ImportConfig struct {
 	// ID. No keys need to be open, but the store must have the keys that encrypted it. `daybook import` copies them
 	// first. Default false: Import decrypts such a payload and encrypts it again.
 	KeepEncrypted bool
-	// RunEffects lets hooks, handlers, windows, sagas and reactors treat the events as new ones, except those that
+	// RunEffects lets handlers, windows, sagas and reactors treat the events as new ones, except those that
 	// already have [eventstore.FlagMoved]. Default false: Import gives every event that flag.
 	RunEffects bool
 	// Lifecycle closes streams and starts their periods. It also applies to skipped events. Default nil: the streams
@@ -126,7 +126,7 @@ type ImportResult struct {
 // differs from the one stored at its version fails with [eventstore.ErrConflict]. With a new [ImportLeftOut], begin each
 // stream at its first event, so that Import sees where it differs.
 //
-// The events have no effects unless [ImportConfig.RunEffects] is set. Read models apply them, and hooks and handlers
+// The events have no effects unless [ImportConfig.RunEffects] is set. Read models apply them, and handlers
 // run as in a replay. Sagas and reactors skip them, also those that are installed later. Import logs a warning if any
 // are installed. The application's next start checks all imported payloads against its event types. Import refuses none
 // of them, but logs a warning before its first commit if that check will refuse an event of this commit.
@@ -262,7 +262,7 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 		}
 		return nil, nil
 	}
-	if err := s.runImportHooks(ctx, tx, written); err != nil {
+	if err := s.applyImported(ctx, tx, written); err != nil {
 		return nil, err
 	}
 	if err := shapecheck.MarkImported(ctx, tx, s.cfg.Schema, written); err != nil {
@@ -275,19 +275,19 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 	return written, nil
 }
 
-// runImportHooks calls the hooks for each run of moved events, as in a replay, and for each run of other events.
-func (s *Store) runImportHooks(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
-	for len(events) > 0 {
+// applyImported calls the inline projections for each run of moved events, as in a replay, and for each run of other events.
+func (s *Store) applyImported(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	for s.cfg.Inline != nil && len(events) > 0 {
 		moved := isMoved(events[0])
 		n := 1
 		for n < len(events) && isMoved(events[n]) == moved {
 			n++
 		}
-		hookCtx := ctx
+		runCtx := ctx
 		if moved {
-			hookCtx = replay.Mark(ctx)
+			runCtx = replay.Mark(ctx)
 		}
-		if err := s.callHooks(hookCtx, tx, events[:n:n]); err != nil {
+		if err := s.applyInline(runCtx, tx, events[:n:n]); err != nil {
 			return err
 		}
 		events = events[n:]

@@ -178,8 +178,7 @@ func TestImportResumesAfterAFailure(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ events, bytes, stored int }{{5010, 1, 5000}, {6, 1 << 20, 4}} {
 		var hookErr error
-		store, _ := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
-			func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return hookErr }}})
+		store, _ := freshStore(t, postgres.Config{Inline: livetest.InlineFunc(func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return hookErr })})
 		events := randomHistory(c.events, 3)
 		for i := range events {
 			events[i].Data = make([]byte, c.bytes)
@@ -206,7 +205,7 @@ func TestImportWithConcurrentWriters(t *testing.T) {
 	var second errgroup.Group
 	var secondResult postgres.ImportResult
 	var hooked []eventstore.RecordedEvent
-	store := openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{func(_ context.Context, _ pgx.Tx, written []eventstore.RecordedEvent) error {
+	store := openStore(t, pool, postgres.Config{Inline: livetest.InlineFunc(func(_ context.Context, _ pgx.Tx, written []eventstore.RecordedEvent) error {
 		hooked = written
 		mustAppend(t, other, eventstore.To(newStream("live"), eventstore.NoStream, newEvent("later")))
 		if head, err := other.SafeHead(t.Context()); err != nil || !head.Before(written[0].Position) {
@@ -218,7 +217,7 @@ func TestImportWithConcurrentWriters(t *testing.T) {
 		})
 		awaitBlocked(t, pool, 1)
 		return nil
-	}}})
+	})})
 	store.SetIdleLimit(time.Hour)
 	mustImport(t, store, events[:30], postgres.ImportConfig{}, 0)
 	if err := second.Wait(); err != nil || secondResult != (postgres.ImportResult{Imported: 20, Skipped: 30}) {

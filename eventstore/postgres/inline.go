@@ -58,13 +58,13 @@ func (s *Store) runViewTx(ctx context.Context, conn *pgxpool.Conn, v viewTx) err
 	}
 	last := &pgx.Batch{}
 	if _, err := fold.Apply(ctx, tx, appends, last); err != nil {
-		return hookError(conn.Conn(), err)
+		return inlineError(conn.Conn(), err)
 	}
 	last.Queue("COMMIT")
 	if err := conn.SendBatch(ctx, last).Close(); err != nil {
 		_, unsent := errors.AsType[pgx.ErrPreprocessingBatch](err)
 		if unsent || pgsql.RolledBack(err) {
-			return hookError(conn.Conn(), err)
+			return inlineError(conn.Conn(), err)
 		}
 		return appendError(err)
 	}

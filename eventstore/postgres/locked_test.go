@@ -25,20 +25,18 @@ func TestLockedStreamsNeedOneConnection(t *testing.T) {
 	pool := pgtest.New(t)
 	var store *postgres.Store
 	read := 0
-	store = openStore(t, pool, postgres.Config{MaxConns: 1, Hooks: []postgres.Hook{
-		func(ctx context.Context, _ pgx.Tx, events []eventstore.RecordedEvent) error {
-			if ctx.Value(inLockedAppendKey{}) == nil {
-				return nil
-			}
-			for _, err := range store.ReadStream(ctx, events[0].Stream, eventstore.Range{}) {
-				if err != nil {
-					return err
-				}
-				read++
-			}
+	store = openStore(t, pool, postgres.Config{MaxConns: 1, Inline: livetest.InlineFunc(func(ctx context.Context, _ pgx.Tx, events []eventstore.RecordedEvent) error {
+		if ctx.Value(inLockedAppendKey{}) == nil {
 			return nil
-		},
-	}})
+		}
+		for _, err := range store.ReadStream(ctx, events[0].Stream, eventstore.Range{}) {
+			if err != nil {
+				return err
+			}
+			read++
+		}
+		return nil
+	})})
 	id, c := newStream("s"), newKey()
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	others := make(chan error, 4)
@@ -314,11 +312,9 @@ func TestLockedStreamsHookDoesNotSeeStoreSettings(t *testing.T) {
 		"pooler": poolBehindPooler(t, direct, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec }),
 	} {
 		var seen string
-		store := openStore(t, pool, postgres.Config{TransactionPooler: name == "pooler", Hooks: []postgres.Hook{
-			func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-				return tx.QueryRow(ctx, `SELECT concat_ws(' ', current_setting('enable_seqscan'), current_setting('jit'), current_setting('transaction_isolation'))`).Scan(&seen)
-			},
-		}})
+		store := openStore(t, pool, postgres.Config{TransactionPooler: name == "pooler", Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+			return tx.QueryRow(ctx, `SELECT concat_ws(' ', current_setting('enable_seqscan'), current_setting('jit'), current_setting('transaction_isolation'))`).Scan(&seen)
+		})})
 		id, c := newStream("s"), newKey()
 		if err := store.WithStreamsLocked(t.Context(), &c, []eventstore.StreamID{id}, func(ctx context.Context, s eventstore.LockedStreams) error {
 			if _, _, err := store.Snapshots().Load(ctx, id, "f", 0); err != nil {

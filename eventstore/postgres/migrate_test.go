@@ -252,8 +252,8 @@ func TestBadConfigurationIsRefused(t *testing.T) {
 			t.Errorf("accepted %+v", cfg)
 		}
 	}
-	_, err := postgres.New(t.Context(), pool, postgres.Config{MaxConns: -1, Hooks: []postgres.Hook{nil}, Schema: "a'b"})
-	for _, part := range []string{"MaxConns", "Hooks[0]", "Schema"} {
+	_, err := postgres.New(t.Context(), pool, postgres.Config{MaxConns: -1, Schema: "a'b"})
+	for _, part := range []string{"MaxConns", "Schema"} {
 		if err == nil || !strings.Contains(err.Error(), part) {
 			t.Errorf("%v does not name %s", err, part)
 		}
@@ -264,9 +264,7 @@ func TestBadConfigurationIsRefused(t *testing.T) {
 func TestRunningStoreSurvivesAMigration(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	store, pool := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
-		func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil },
-	}})
+	store, pool := freshStore(t, postgres.Config{Inline: livetest.InlineFunc(func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil })})
 	plain := openStore(t, pool, postgres.Config{MaxConns: 3})
 	id := newStream("s")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("0")))

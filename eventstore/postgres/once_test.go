@@ -34,9 +34,7 @@ func TestIdempotencyKeyHoldsAcrossStores(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	a, pool := freshStore(t, postgres.Config{})
-	stores := []*postgres.Store{a, openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{
-		func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil },
-	}})}
+	stores := []*postgres.Store{a, openStore(t, pool, postgres.Config{Inline: livetest.InlineFunc(func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil })})}
 	for range max(testscale.N(100), 10) {
 		c := newKey()
 		ids := []eventstore.StreamID{newStream("a"), newStream("b")}
@@ -240,10 +238,10 @@ func TestAppendOnceDistinguishesViolations(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	mustExec(t, pool, `CREATE TABLE users_own (name text PRIMARY KEY)`)
-	store := openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	store := openStore(t, pool, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 		_, err := tx.Exec(ctx, `INSERT INTO users_own VALUES ($1)`, string(events[0].Data))
 		return err
-	}}})
+	})})
 	id, c := newStream("s"), newKey()
 	mustAppendOnce(t, store, c, eventstore.Outcome{}, eventstore.To(id, eventstore.NoStream, newEvent("a")))
 	_, race := store.AppendOnce(t.Context(), newKey(), eventstore.Outcome{}, eventstore.To(id, eventstore.NoStream, newEvent("b")))

@@ -13,6 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/inlining"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
@@ -42,10 +44,10 @@ var errBad = errors.New("cannot be mapped")
 func TestRoutesPublishAppendedEvents(t *testing.T) {
 	t.Parallel()
 	noHook := func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil }
-	for name, hooks := range map[string][]postgres.Hook{"plain": nil, "with hook": {noHook}} {
+	for name, inline := range map[string]inlining.Projections{"plain": nil, "with an inline handler": livetest.InlineFunc(noHook)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			store, pool := freshStore(t, postgres.Config{Routes: routes(), Hooks: hooks})
+			store, pool := freshStore(t, postgres.Config{Routes: routes(), Inline: inline})
 			a, b, c := eventstore.NewStreamID("order", "a"), eventstore.NewStreamID("bill", "b"), eventstore.NewStreamID("order", "c")
 			ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "acme", Headers: map[string]string{"h": "v"}})
 			keyed := eventstore.To(c, eventstore.NoStream, newEvent("3!"))

@@ -82,8 +82,8 @@ func (s *Store) hintOf(plans []*plan) (h logtail.Hint) {
 	for _, p := range plans {
 		h.Last = max(h.Last, p.last)
 		h.Count += int64(p.events)
-		// Hooks may add messages to any topic, and the positions of mapped messages are not returned.
-		h.Unknown = h.Unknown || s.needsCaller(p) || p.positions() != p.events
+		// Inline handlers may add messages to any topic, and the positions of mapped messages are not returned.
+		h.Unknown = h.Unknown || p.inline.Handlers || p.positions() != p.events
 		var partitions logtail.Partitions
 		for _, o := range p.states {
 			partitions |= s.partitionSet(int(o.partition))

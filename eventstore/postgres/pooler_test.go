@@ -63,11 +63,9 @@ func TestSettingsBehindATransactionPooler(t *testing.T) {
 	direct := pgtest.New(t)
 	pool := poolBehindPooler(t, direct, 1, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	var inside string
-	store := openStore(t, pool, postgres.Config{TransactionPooler: true, Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			return tx.QueryRow(ctx, `SELECT current_setting('enable_seqscan')`).Scan(&inside)
-		},
-	}})
+	store := openStore(t, pool, postgres.Config{TransactionPooler: true, Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		return tx.QueryRow(ctx, `SELECT current_setting('enable_seqscan')`).Scan(&inside)
+	})})
 	const sql = `SELECT current_setting('enable_seqscan') || ' ' || current_setting('synchronous_commit') || ' ' || current_setting('default_transaction_isolation')`
 	before := queryValue[string](t, pool, sql)
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))

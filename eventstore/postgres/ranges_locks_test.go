@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -31,11 +32,9 @@ SELECT count(DISTINCT l.relation) FROM pg_locks l JOIN pg_class c ON c.oid = l.r
 	}
 	hookLocks := -1
 	id := newStream("recent")
-	first := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}, Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			return tx.QueryRow(ctx, lockedSQL+"pg_backend_pid()").Scan(&hookLocks)
-		},
-	}})
+	first := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}, Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		return tx.QueryRow(ctx, lockedSQL+"pg_backend_pid()").Scan(&hookLocks)
+	})})
 	end := mustAppend(t, first, eventstore.To(id, eventstore.NoStream, manyEvents(50)...)).Token.Marks()[0].Position.Ordinal()
 	store := openStore(t, pool, postgres.Config{}) // simulates a newly started process
 

@@ -102,7 +102,7 @@ func TestBackendKilledAtCommit(t *testing.T) {
 			mustExec(t, pool, `CREATE CONSTRAINT TRIGGER die AFTER INSERT ON daybook.events_1 DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.type = 'deadly') EXECUTE FUNCTION die()`)
 			cfg := postgres.Config{}
 			if hooks {
-				cfg.Hooks = []postgres.Hook{func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil }}
+				cfg.Inline = livetest.InlineFunc(func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil })
 			}
 			store := openStore(t, pool, cfg)
 			deadly := eventWithID("1")
@@ -128,15 +128,13 @@ func TestBackendKilledAtCommit(t *testing.T) {
 func TestBackendKilledInsideAHook(t *testing.T) {
 	t.Parallel()
 	var deadly atomic.Bool
-	store, _ := freshStore(t, postgres.Config{Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			if !deadly.Load() {
-				return nil
-			}
-			_, err := tx.Exec(ctx, `SELECT pg_terminate_backend(pg_backend_pid())`)
-			return err
-		},
-	}})
+	store, _ := freshStore(t, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		if !deadly.Load() {
+			return nil
+		}
+		_, err := tx.Exec(ctx, `SELECT pg_terminate_backend(pg_backend_pid())`)
+		return err
+	})})
 	id := newStream("s")
 	deadly.Store(true)
 	if _, err := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, newEvent("1"))); err == nil || errors.Is(err, eventstore.ErrUnconfirmed) {
@@ -151,12 +149,10 @@ func TestBackendKilledInsideAHook(t *testing.T) {
 func TestCancelledAppendsLeakNothing(t *testing.T) { //nolint:paralleltest
 	pool := pgtest.New(t)
 	plain := openStore(t, pool, postgres.Config{MaxConns: 4})
-	hooked := openStore(t, pool, postgres.Config{MaxConns: 4, Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			_, err := tx.Exec(ctx, `SELECT 1`)
-			return err
-		},
-	}})
+	hooked := openStore(t, pool, postgres.Config{MaxConns: 4, Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		_, err := tx.Exec(ctx, `SELECT 1`)
+		return err
+	})})
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))

@@ -3,13 +3,17 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -55,12 +59,6 @@ func (p *program) crashAt(text string) {
 	c.remaining.Store(int64(n))
 	p.configurePool = func(config *pgxpool.Config) { config.ConnConfig.Tracer = c }
 	p.storeConfig = postgres.Config{Observer: c}
-	if point == atWritten { // a hook changes the append path, so install it only for this point
-		p.storeConfig.Hooks = []postgres.Hook{func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error {
-			c.reached(atWritten)
-			return nil
-		}}
-	}
 	p.observer = c
 	p.stdout = c
 }
@@ -74,9 +72,14 @@ type crasher struct {
 }
 
 func (c *crasher) reached(point string) {
-	if point != c.point || c.remaining.Add(-1) != 0 {
-		return
+	if c.isDue(point) {
+		c.crash()
 	}
+}
+
+func (c *crasher) isDue(point string) bool { return point == c.point && c.remaining.Add(-1) == 0 }
+
+func (c *crasher) crash() {
 	if c.requestFile == "" {
 		self, _ := os.FindProcess(os.Getpid()) // cannot fail for the current process
 		_ = self.Kill()
@@ -116,6 +119,8 @@ func (c *crasher) Write(text []byte) (int, error) {
 
 type traceKey struct{}
 
+var insertsEvents = regexp.MustCompile(`INSERT INTO \S+\.events\b`)
+
 func (c *crasher) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
 	if strings.Contains(data.SQL, "CREATE TABLE") || strings.Contains(data.SQL, "CREATE SCHEMA") {
 		c.reached(atMigration)
@@ -131,6 +136,13 @@ func (c *crasher) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQue
 
 // TraceBatchStart distinguishes projection batches from relay batches by the tables that they write.
 func (c *crasher) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
+	appends := slices.ContainsFunc(data.Batch.QueuedQueries, func(q *pgx.QueuedQuery) bool { return insertsEvents.MatchString(q.SQL) })
+	if appends && c.isDue(atWritten) {
+		data.Batch.Queue("BEGIN").Exec(func(pgconn.CommandTag) error { // the batch then ends without a commit
+			c.crash()
+			return io.ErrUnexpectedEOF // PostgreSQL was killed
+		})
+	}
 	point, commits := "", false
 	for _, q := range data.Batch.QueuedQueries {
 		switch {

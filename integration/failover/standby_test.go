@@ -49,7 +49,7 @@ func newReplicated(t *testing.T) *replicated {
 
 func (r *replicated) start(views ...projection.Definition) {
 	log := slog.New(slog.DiscardHandler)
-	r.store = livetest.Store(r.t, r.pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(r.inline)}, Logger: log})
+	r.store = livetest.Store(r.t, r.pool, postgres.Config{Inline: projection.ForStore(r.inline), Logger: log})
 	runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Lease: lease, Logger: log}, views...)
 	check(r.t, err)
 	r.stop = livetest.Start(r.t, runner.Run)
@@ -246,7 +246,7 @@ func TestStandbyWaitsForCommitsOutOfOrder(t *testing.T) {
 			func(b balance, e projection.Event[deposited]) balance { return b.evolve(e.Payload) })},
 	}}
 	check(t, projection.Install(t.Context(), r.pool, r.inline))
-	r.store = livetest.Store(t, r.pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(r.inline)}})
+	r.store = livetest.Store(t, r.pool, postgres.Config{Inline: projection.ForStore(r.inline)})
 	standby := r.standby(nil)
 	tx, err := r.pool.Begin(t.Context())
 	check(t, err)

@@ -147,7 +147,7 @@ func TestChangedResultTypeNamesTheRemedy(t *testing.T) {
 	var log livetest.LogBuffer
 	// Each run has new connections, so the test also shows that a restart of the program does not help.
 	run := func() error {
-		store, err := postgres.New(t.Context(), pool, postgres.Config{TransactionPooler: true, Hooks: []postgres.Hook{readNotes}, Logger: log.Logger()})
+		store, err := postgres.New(t.Context(), pool, postgres.Config{TransactionPooler: true, Inline: livetest.InlineFunc(readNotes), Logger: log.Logger()})
 		check(t, err)
 		defer store.Close()
 		_, err = service{T: t, store: store}.append("account", "a", deposited{1})

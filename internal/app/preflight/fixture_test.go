@@ -100,7 +100,7 @@ func newFixture(t *testing.T, pool *pgxpool.Pool) *fixture {
 func (f *fixture) open(inline ...projection.Definition) {
 	cfg := postgres.Config{Logger: f.log.Logger()}
 	if len(inline) > 0 {
-		cfg.Hooks = append(cfg.Hooks, projection.Inline(inline...))
+		cfg.Inline = projection.ForStore(inline...)
 	}
 	store, err := postgres.New(f.Context(), f.Pool, cfg)
 	livetest.Check(f, err)

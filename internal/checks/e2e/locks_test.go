@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
@@ -17,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/projection"
 )
 
 func TestStoreTimeoutsUseNoAttempts(t *testing.T) {
@@ -119,11 +121,14 @@ func TestSlowInlineProjectionFailsItsCommand(t *testing.T) {
 			if code == commands.CodeTimeout {
 				cfg.Commands.Timeout = 500 * time.Millisecond
 			}
-			cfg.Store.Hooks = append(cfg.Store.Hooks, func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+			slow := whilePlacing(func(ctx context.Context, tx pgx.Tx, _ projection.Event[apptest.Placed]) error {
 				_, err := tx.Exec(ctx, sql)
 				return err
 			})
-			app := daybooktest.Start(t, cfg, apptest.RegisterShop)
+			app := daybooktest.Start(t, cfg, func(app *daybook.App) {
+				apptest.RegisterShop(app)
+				app.Project(slow)
+			})
 			operation, err := app.Enqueue(t.Context(), "1", apptest.Place{Cents: 500})
 			livetest.Check(t, err)
 			if o := awaitOperation(t, app, operation); o.Code != code {
@@ -143,4 +148,12 @@ func awaitOperation(t *testing.T, app *daybooktest.App, id uuid.UUID) (last bus.
 		last = o
 	}
 	return last
+}
+
+// whilePlacing returns an inline projection that runs f in the transaction of each append that places an order.
+func whilePlacing(f func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error) projection.Projection {
+	return projection.Projection{
+		Name: "while_placing", Version: 1, Inline: true, ForeignTables: true, Events: apptest.Events,
+		Handlers: []projection.Handler{projection.Handle(f)},
+	}
 }

@@ -198,9 +198,9 @@ CREATE TABLE copied (n int);
 CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1.5); RETURN NULL; END';
 CREATE TRIGGER slowly AFTER INSERT ON copied EXECUTE FUNCTION slowly()`)
 			proxy := newSilencer(t, direct, pooler)
-			// A hook runs on a watched connection, and has no lease to lose on a slow machine.
+			// An inline handler runs on a watched connection, and has no lease to lose on a slow machine.
 			var slow atomic.Bool
-			work := func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+			work := func(ctx context.Context, tx pgx.Tx, _ projection.Event[apptest.Placed]) error {
 				if !slow.Load() {
 					return nil
 				}
@@ -215,8 +215,9 @@ CREATE TRIGGER slowly AFTER INSERT ON copied EXECUTE FUNCTION slowly()`)
 			}
 			cfg := oneAttempt()
 			cfg.Lease = lease
-			cfg.Store = postgres.Config{SessionPooler: pooler, Hooks: []postgres.Hook{work}}
+			cfg.Store = postgres.Config{SessionPooler: pooler}
 			app := daybook.New(proxy.pool, cfg)
+			app.Project(whilePlacing(work))
 			t.Cleanup(app.Close)
 			apptest.RegisterOrders(app)
 			livetest.Check(t, app.Migrate(t.Context()))

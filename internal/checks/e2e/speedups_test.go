@@ -131,10 +131,9 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 		"several causes in the store": {
 			choose: func(c *shopChoices) {
 				c.Store.DisableGroupCommit = true
-				c.Store.Hooks = []postgres.Hook{func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil }}
 				c.pool.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) { return true, nil }
 			},
-			want: lines{ability.SharedCommits: "DisableGroupCommit.*; .*[Hh]ooks.*; .*PrepareConn", ability.LocalSteps: "DisableGroupCommit"},
+			want: lines{ability.SharedCommits: "DisableGroupCommit.*; .*PrepareConn", ability.LocalSteps: "DisableGroupCommit"},
 			remedy: func(c *shopChoices) {
 				c.Store = postgres.Config{PoolHookIgnoresCaller: true}
 			},

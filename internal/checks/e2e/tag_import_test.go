@@ -71,10 +71,14 @@ func (c club) encoded(events ...eventstore.Event[any]) (list []eventstore.Record
 }
 
 // storeImport calls Store.Import, and returns what it has logged.
-func storeImport(t *testing.T, pool *pgxpool.Pool, events []eventstore.RecordedEvent, hooks ...postgres.Hook) string {
+func storeImport(t *testing.T, pool *pgxpool.Pool, events []eventstore.RecordedEvent, inTx ...livetest.InlineFunc) string {
 	t.Helper()
 	var log livetest.LogBuffer
-	_, err := livetest.Store(t, pool, postgres.Config{Logger: log.Logger(), Hooks: hooks}).Import(t.Context(), withoutErrors(events), postgres.ImportConfig{})
+	cfg := postgres.Config{Logger: log.Logger()}
+	if len(inTx) > 0 {
+		cfg.Inline = inTx[0]
+	}
+	_, err := livetest.Store(t, pool, cfg).Import(t.Context(), withoutErrors(events), postgres.ImportConfig{})
 	livetest.Check(t, err)
 	return log.String()
 }

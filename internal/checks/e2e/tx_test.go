@@ -260,21 +260,21 @@ func TestTxRollbackLeavesNoState(t *testing.T) {
 
 func TestTxStaysUsableAfterRejections(t *testing.T) {
 	forEachDriver(t, func(t *testing.T, pool *pgxpool.Pool, begin beginFunc) {
-		var cfg daybook.Config
 		var s *txShop
-		cfg.Store.Hooks = append(cfg.Store.Hooks, func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
-			switch id := events[0].Stream.ID; id {
+		rules := whilePlacing(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
+			switch id := e.Stream.ID; id {
 			case "large":
 				s.wantState(t, ctx, id, apptest.Order{Cents: 1, Status: "placed"})
 				return errTooLarge
 			case "panic":
-				panic("hook")
+				panic("handler")
 			case "ignored":
 				_, _ = tx.Exec(ctx, "SELECT 1/0")
 			}
 			return nil
 		})
-		s = newTxShop(t, pool, begin, cfg)
+		rules.StoreSchema = "shop"
+		s = newTxShop(t, pool, begin, daybook.Config{}, func(s *txShop) { s.Project(rules) })
 		apptest.PlaceOrder(t, s.App, "1")
 		tx := s.begin()
 		s.decide = func() { // a concurrent command wins once
@@ -294,7 +294,7 @@ func TestTxStaysUsableAfterRejections(t *testing.T) {
 		if reply, err := tx.Send(t.Context(), "2", Settle{}, bus.WithKey("refused")); !errors.Is(err, errNotPlaced) || !reply.Refused {
 			t.Errorf("got %+v, %v, want a refusal", reply, err)
 		}
-		for id, want := range map[string]string{"large": "too large", "panic": "panic", "ignored": "aborted"} {
+		for id, want := range map[string]string{"large": "too large", "panic": "panic", "ignored": "a statement had failed"} {
 			_, err := tx.Send(t.Context(), id, apptest.Place{Cents: 1})
 			apptest.WantError(t, err, want)
 		}

@@ -102,12 +102,10 @@ func TestWholeCommitWithTheAppendOfAHook(t *testing.T) {
 	program.BatchSize = 1
 	w := newWholeWorld(t, program, wholeHooks{})
 	writes := w.writes(wholeAppend{Events: 2, Streams: 2})
-	hooked := livetest.Store(t, w.pool, postgres.Config{Hooks: []postgres.Hook{
-		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			_, err := w.store.WithTx(tx).Append(ctx, writes[1])
-			return err
-		},
-	}})
+	hooked := livetest.Store(t, w.pool, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+		_, err := w.store.WithTx(tx).Append(ctx, writes[1])
+		return err
+	})})
 	_, err := hooked.Append(t.Context(), writes[0])
 	livetest.Check(t, err)
 	w.run()

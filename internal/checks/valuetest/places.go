@@ -188,7 +188,7 @@ func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 	if err != nil {
 		return got, err
 	}
-	store, err := postgres.New(ctx, f.pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(view)}})
+	store, err := postgres.New(ctx, f.pool, postgres.Config{Inline: projection.ForStore(view)})
 	f.must(err)
 	defer store.Close()
 	_, err = store.Append(ctx, eventstore.To(e.Stream, eventstore.AnyVersion, data))

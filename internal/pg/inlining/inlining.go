@@ -1,6 +1,6 @@
 // Package inlining declares what the PostgreSQL store needs of inline projections. Package projection implements it.
 //
-// Unlike a hook, a projection says which events it selects, so other appends ignore it. The folds of a view are pure
+// A projection says which events it selects, so other appends ignore it. The folds of a view are pure
 // and take no context, so appends that only views select can share a transaction. docs/adr/inline.md has the reasons.
 package inlining
 
@@ -25,7 +25,7 @@ type Projections interface {
 	WithHandlers() []string
 	// Demand returns what the projections select of an append.
 	Demand(writes []eventstore.Write) Demand
-	// Apply applies the events of one append in any transaction, as a hook would.
+	// Apply applies the events of one append in any transaction.
 	Apply(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error
 	// Begin starts a fold for appends that no handler selects. b must have their statements, or follow them. Begin
 	// changes planner settings for the rest of the transaction.
