@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/snapshot"
 )
 
 // New keys cost no extra lookup. Once clients send duplicates, keys are looked up before the decision runs. This test
@@ -138,32 +136,15 @@ func TestDuplicateIsNotRefusedIfItsLookupFails(t *testing.T) {
 	}
 }
 
-// WithSnapshots rejects a store that is bound to a transaction, and Transact rejects IfVersion.
+// Transact rejects IfVersion.
 func TestIncompatibleOptionsAreRejected(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
-	bound := struct {
-		*memory.Store
-		inTransaction
-	}{Store: store}
-	func() {
-		defer func() {
-			if text := fmt.Sprint(recover()); !strings.Contains(text, "leave WithSnapshots out") {
-				t.Errorf("got panic %q, want one about WithSnapshots", text)
-			}
-		}()
-		aggregate.NewRepository(&bound, Type, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)))
-	}()
-	aggregate.NewRepository(&bound, Type)
 	_, err := aggregate.Transact(t.Context(), store, func(*aggregate.Work) error { return nil }, aggregate.IfVersion(eventstore.NoStream))
 	if !errors.Is(err, aggregate.ErrMisuse) {
 		t.Errorf("Transact with IfVersion: got %v, want ErrMisuse", err)
 	}
 }
-
-type inTransaction struct{}
-
-func (inTransaction) BoundToTransaction() {}
 
 func TestKeyUsed(t *testing.T) {
 	store := memory.New(memory.Config{})

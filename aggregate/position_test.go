@@ -214,7 +214,7 @@ func TestAtPositionReturnsOnlyFinalStates(t *testing.T) {
 	tx, err := pool.Begin(ctx)
 	livetest.Check(t, err)
 	defer tx.Rollback(ctx)
-	handled(newShelves(store.WithTx(tx)).Handle(ctx, "a", stock("pen", "pen")))
+	handled(newShelves(store).Handle(livetest.Join(ctx, tx), "a", stock("pen", "pen")))
 	handled(shelves.Handle(ctx, "b", stock("pen")))
 	brief, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
 	defer cancel()

@@ -124,7 +124,7 @@ func TestAuditOfInlineViewsIgnoresOpenAppends(t *testing.T) {
 	tx, err := w.pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer tx.Rollback(t.Context())
-	_, err = w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("b"), eventstore.AnyVersion, encode(t, added{2})...))
+	_, err = livetest.InTx(w.store, tx).Append(t.Context(), eventstore.To(stream("b"), eventstore.AnyVersion, encode(t, added{2})...))
 	livetest.Check(t, err)
 	w.append("a", added{3})
 	audit := w.auditor(v, 1)

@@ -86,7 +86,7 @@ func TestInlineIsPartOfTheAppend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("s"), eventstore.AnyVersion, encode(t, added{100})...)); err != nil {
+	if _, err := livetest.InTx(w.store, tx).Append(t.Context(), eventstore.To(stream("s"), eventstore.AnyVersion, encode(t, added{100})...)); err != nil {
 		t.Fatal(err)
 	}
 	if err := tx.Rollback(t.Context()); err != nil {

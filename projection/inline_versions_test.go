@@ -132,7 +132,7 @@ func TestInlineInstallWaitsForOpenAppend(t *testing.T) {
 	t.Parallel()
 	w, installed := newFixture(t), make(chan error, 1)
 	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
-		_, err := w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("open"), eventstore.NoStream, encode(t, added{1})...))
+		_, err := livetest.InTx(w.store, tx).Append(t.Context(), eventstore.To(stream("open"), eventstore.NoStream, encode(t, added{1})...))
 		w.append("s0", added{1})
 		go func() { installed <- Install(t.Context(), w.pool, inlineTally(1)) }()
 		livetest.Until(t, tx, "Install waits", "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))")

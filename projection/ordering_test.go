@@ -144,7 +144,7 @@ func TestGapsDoNotRepeatEvents(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("lost"), eventstore.AnyVersion, encode(t, added{-1})...)); err != nil {
+			if _, err := livetest.InTx(w.store, tx).Append(t.Context(), eventstore.To(stream("lost"), eventstore.AnyVersion, encode(t, added{-1})...)); err != nil {
 				t.Fatal(err)
 			}
 			if err := tx.Rollback(t.Context()); err != nil {

@@ -67,7 +67,7 @@ func drillHandler(version int, store *postgres.Store) Projection {
 			}
 			receipt, err := testEvents.Encode(other{})
 			if err == nil {
-				_, err = store.WithTx(tx).Append(ctx, eventstore.To(stream(e.ID.String()), eventstore.AnyVersion, receipt))
+				_, err = livetest.InTx(store, tx).Append(ctx, eventstore.To(stream(e.ID.String()), eventstore.AnyVersion, receipt))
 			}
 			return err
 		})}}

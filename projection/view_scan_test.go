@@ -148,7 +148,7 @@ func TestScanEndsAtTheSafeHead(t *testing.T) {
 	tx, err := w.pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer tx.Rollback(t.Context())
-	_, err = w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("b"), eventstore.AnyVersion, data))
+	_, err = livetest.InTx(w.store, tx).Append(t.Context(), eventstore.To(stream("b"), eventstore.AnyVersion, data))
 	livetest.Check(t, err)
 	w.append("c", added{3})
 	_, err = w.store.SafeHead(t.Context())

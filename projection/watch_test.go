@@ -134,7 +134,7 @@ func TestWatchOfInlineViewShowsOnlyCommits(t *testing.T) {
 	a := startWatch(t, pool, v, "a")
 	a.want(tallyRow{1})
 	err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
-		_, err := w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("a"), eventstore.AnyVersion, encode(t, added{100})...))
+		_, err := livetest.InTx(w.store, tx).Append(t.Context(), eventstore.To(stream("a"), eventstore.AnyVersion, encode(t, added{100})...))
 		livetest.Check(t, err)
 		startWatch(t, pool, v, "a").want(tallyRow{1})
 		return errBad

@@ -33,9 +33,7 @@ func (s Snapshot) IsZero() bool { return s.Version == 0 }
 // Store holds the newest few snapshots of each stream and fingerprint. Each event store implementation provides one. A
 // Store is safe for concurrent use. If a method fails, the repository logs the error and falls back to the events.
 //
-// A Store must see the same events as the repository's event store. Do not use aggregate.WithSnapshots with an event
-// store that is bound to a caller's transaction: snapshots are read and saved outside that transaction, where its
-// events are not visible.
+// A Store must see the same events as the repository's event store.
 //
 // Snapshots with an outdated fingerprint remain until they are deleted, because an older release may still be running.
 type Store interface {

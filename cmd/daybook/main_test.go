@@ -160,7 +160,7 @@ func TestStatusNamesOpenAppend(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = tx.Rollback(ctx) }()
-	if _, err := store.WithTx(tx).Append(ctx, eventstore.To(eventstore.NewStreamID("account", "2"), eventstore.NoStream, event)); err != nil {
+	if _, err := livetest.InTx(store, tx).Append(ctx, eventstore.To(eventstore.NewStreamID("account", "2"), eventstore.NoStream, event)); err != nil {
 		t.Fatal(err)
 	}
 	out, err = run(t, "status", "--database", url)

@@ -329,7 +329,7 @@ func TestExportWaitsForAnOpenAppend(t *testing.T) {
 	tx, err := s.pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer tx.Rollback(context.Background())
-	_, err = livetest.Store(t, s.pool, postgres.Config{}).WithTx(tx).Append(t.Context(),
+	_, err = livetest.InTx(livetest.Store(t, s.pool, postgres.Config{}), tx).Append(t.Context(),
 		eventstore.Write{Stream: eventstore.NewStreamID("slow", "1"), Events: []eventstore.EventData{{Type: "t"}}})
 	livetest.Check(t, err)
 	s.run(numberedEvents(1), "import", "-")

@@ -78,7 +78,7 @@ func TestWaitingLoneAppendDoesNotHoldSafeHead(t *testing.T) {
 func TestLoneAppendReportsVersionAfterWaiting(t *testing.T) {
 	forEachLoneAppend(t, func(t *testing.T, store *postgres.Store, pool *pgxpool.Pool, next func(eventstore.Version) eventstore.Write) {
 		w, tx := next(1), beginTx(t, pool)
-		want := mustAppend(t, store.WithTx(tx), next(1)).Versions[w.Stream]
+		want := mustAppend(t, livetest.InTx(store, tx), next(1)).Versions[w.Stream]
 		var waiting errgroup.Group
 		waiting.Go(func() error { _, err := store.Append(t.Context(), w); return err })
 		awaitBlocked(t, pool, 1)

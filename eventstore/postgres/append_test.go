@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
@@ -104,7 +105,7 @@ func TestBlockedCreationConflicts(t *testing.T) {
 	store, pool := freshStore(t, postgres.Config{})
 	id := newStream("new")
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(id, eventstore.NoStream, newEvent("first"), newEvent("second")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(id, eventstore.NoStream, newEvent("first"), newEvent("second")))
 	lost := make(chan error, 1)
 	go func() {
 		_, err := store.Append(context.Background(), eventstore.To(id, eventstore.NoStream, newEvent("late")))
@@ -250,7 +251,7 @@ func TestObserverSeesEveryAppend(t *testing.T) {
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, manyEvents(3)...))
 	_, conflict := store.Append(t.Context(), eventstore.To(id, eventstore.NoStream, newEvent("x")))
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(id, eventstore.Exactly(3), newEvent("4")), eventstore.Check(newStream("none"), eventstore.NoStream))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(id, eventstore.Exactly(3), newEvent("4")), eventstore.Check(newStream("none"), eventstore.NoStream))
 	if len(o.list) != 3 || o.list[0].Events != 3 || o.list[0].Err != nil || o.list[2].Streams != 2 {
 		t.Errorf("got observations %+v, want one for each of the 3 appends", o.list)
 	}

@@ -27,7 +27,7 @@ func TestTwoAppendsInOneTransaction(t *testing.T) {
 	})})
 	id := newStream("twice")
 	tx := beginTx(t, pool)
-	in := store.WithTx(tx)
+	in := livetest.InTx(store, tx)
 	mustAppend(t, in, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	if got := streamEvents(t, in, id); len(got) != 1 {
 		t.Errorf("the transaction sees %d of its own events, want 1", len(got))
@@ -63,7 +63,7 @@ func TestConflictLeavesCallerTxUsable(t *testing.T) {
 		{eventstore.To(other, eventstore.StreamExists, newEvent("x"))},
 		{eventstore.To(other, eventstore.NoStream, newEvent("x")), eventstore.Check(id, eventstore.NoStream)},
 	} {
-		if _, err := store.WithTx(tx).Append(t.Context(), w...); !errors.Is(err, eventstore.ErrConflict) {
+		if _, err := livetest.InTx(store, tx).Append(t.Context(), w...); !errors.Is(err, eventstore.ErrConflict) {
 			t.Fatalf("got %v, want a conflict", err)
 		}
 	}
@@ -71,7 +71,7 @@ func TestConflictLeavesCallerTxUsable(t *testing.T) {
 		t.Errorf("settings changed from %s to %s", before, after)
 	}
 	mustExec(t, tx, `INSERT INTO mine VALUES (2)`)
-	mustAppend(t, store.WithTx(tx), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 	mustCommit(t, tx)
 	if n := queryValue[int](t, pool, `SELECT count(*) FROM mine`); n != 2 {
 		t.Errorf("got %d committed rows in the caller's table, want 2", n)
@@ -101,7 +101,7 @@ func TestAppendPreservesCallerTxSettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		mustAppend(t, store.WithTx(tx), eventstore.To(newStream("setting"), eventstore.NoStream, newEvent("1")))
+		mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("setting"), eventstore.NoStream, newEvent("1")))
 		if got := queryValue[string](t, tx, plansSQL); got != plans {
 			t.Errorf("enable_seqscan and jit changed from %s to %s", plans, got)
 		}
@@ -144,13 +144,13 @@ func TestConflictIsDistinctFromOtherViolations(t *testing.T) {
 		t.Errorf("reused ID: got %v, want a non-retryable ErrReusedID", err)
 	}
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 	_, err = tx.Exec(t.Context(), `INSERT INTO mine VALUES (1)`)
 	var pgErr *pgconn.PgError
 	if !errors.As(err, &pgErr) || pgErr.Code != "23505" || eventstore.IsRetryable(err) {
 		t.Errorf("caller's table: got %v, want a non-retryable unique violation", err)
 	}
-	if _, err := store.WithTx(tx).Append(t.Context(), eventstore.To(id, eventstore.Exactly(2), newEvent("3"))); err == nil || eventstore.IsRetryable(err) {
+	if _, err := livetest.InTx(store, tx).Append(t.Context(), eventstore.To(id, eventstore.Exactly(2), newEvent("3"))); err == nil || eventstore.IsRetryable(err) {
 		t.Errorf("append in an aborted transaction: got %v, want a non-retryable error", err)
 	}
 }
@@ -162,10 +162,10 @@ func TestEmptyAppendChecksNoVersion(t *testing.T) {
 	id := newStream("read")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1")))
 	tx := beginTx(t, pool)
-	if got := streamEvents(t, store.WithTx(tx), id); len(got) != 1 {
+	if got := streamEvents(t, livetest.InTx(store, tx), id); len(got) != 1 {
 		t.Fatalf("got %d events, want 1", len(got))
 	}
-	if _, err := store.WithTx(tx).Append(t.Context()); err != nil {
+	if _, err := livetest.InTx(store, tx).Append(t.Context()); err != nil {
 		t.Errorf("empty append: %v", err)
 	}
 	mustAppend(t, store, eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
@@ -197,10 +197,10 @@ func TestLockFailureInCallerTxIsErrBusy(t *testing.T) {
 	}
 
 	holder := beginTx(t, pool)
-	mustAppend(t, store.WithTx(holder), eventstore.To(a, eventstore.Exactly(1), newEvent("2")))
+	mustAppend(t, livetest.InTx(store, holder), eventstore.To(a, eventstore.Exactly(1), newEvent("2")))
 	waiter := beginTx(t, pool)
 	mustExec(t, waiter, `SET LOCAL lock_timeout = '20ms'`)
-	_, err := store.WithTx(waiter).Append(t.Context(), eventstore.To(a, eventstore.Exactly(1), newEvent("2")))
+	_, err := livetest.InTx(store, waiter).Append(t.Context(), eventstore.To(a, eventstore.Exactly(1), newEvent("2")))
 	busy("lock_timeout", "55P03", err)
 	if err := waiter.Rollback(t.Context()); err != nil {
 		t.Error(err)
@@ -208,14 +208,14 @@ func TestLockFailureInCallerTxIsErrBusy(t *testing.T) {
 
 	// Provoke a deadlock: each transaction locks one stream and then waits for the other stream.
 	other := beginTx(t, pool)
-	mustAppend(t, store.WithTx(other), eventstore.To(b, eventstore.Exactly(1), newEvent("2")))
+	mustAppend(t, livetest.InTx(store, other), eventstore.To(b, eventstore.Exactly(1), newEvent("2")))
 	second := make(chan error, 1)
 	go func() {
-		_, err := store.WithTx(other).Append(context.Background(), eventstore.To(a, eventstore.Exactly(1), newEvent("2")))
+		_, err := livetest.InTx(store, other).Append(context.Background(), eventstore.To(a, eventstore.Exactly(1), newEvent("2")))
 		second <- errors.Join(err, other.Rollback(context.Background()))
 	}()
 	awaitBlocked(t, pool, 1)
-	_, err = store.WithTx(holder).Append(t.Context(), eventstore.To(b, eventstore.Exactly(1), newEvent("2")))
+	_, err = livetest.InTx(store, holder).Append(t.Context(), eventstore.To(b, eventstore.Exactly(1), newEvent("2")))
 	if err == nil { // PostgreSQL aborted the other transaction.
 		mustCommit(t, holder)
 		err = <-second
@@ -228,26 +228,6 @@ func TestLockFailureInCallerTxIsErrBusy(t *testing.T) {
 		}
 	}
 	busy("deadlock", "40P01", err)
-
-	c := newStream("c")
-	mustAppend(t, store, eventstore.To(c, eventstore.NoStream, newEvent("1")))
-	for name, w := range map[string]eventstore.Write{
-		"exact": eventstore.To(c, eventstore.Exactly(1), newEvent("x")),
-		"any":   eventstore.To(c, eventstore.AnyVersion, newEvent("x")),
-		"check": eventstore.Check(c, eventstore.Exactly(1)),
-	} {
-		old, err := pool.BeginTx(t.Context(), pgx.TxOptions{IsoLevel: pgx.RepeatableRead})
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = queryValue[int](t, old, `SELECT count(*) FROM daybook.streams`) // takes the snapshot
-		mustAppend(t, store, eventstore.To(c, eventstore.AnyVersion, newEvent("meanwhile")))
-		_, err = store.WithTx(old).Append(t.Context(), w)
-		busy("repeatable read, "+name, "40001", err)
-		if err := old.Rollback(t.Context()); err != nil {
-			t.Error(err)
-		}
-	}
 }
 
 // An append that deadlocks with an unrelated transaction is retried, and its caller sees no error.
@@ -286,9 +266,8 @@ func TestAppendRetriesDeadlock(t *testing.T) {
 	}
 }
 
-// After a lock timeout, later calls in the same transaction also return ErrBusy instead of "current transaction is
-// aborted". The caller then knows that a retry can succeed.
-func TestAbortedTxReturnsItsFirstError(t *testing.T) {
+// A lock timeout rolls back only its append, so the caller's transaction can read and append again.
+func TestLockTimeoutLeavesCallerTxUsable(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	pool := pgtest.New(t)
@@ -303,7 +282,7 @@ func TestAbortedTxReturnsItsFirstError(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = holder.Rollback(ctx) }()
-	if _, err := store.WithTx(holder).Append(ctx, eventstore.To(stream, eventstore.Exactly(1), event)); err != nil {
+	if _, err := livetest.InTx(store, holder).Append(ctx, eventstore.To(stream, eventstore.Exactly(1), event)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -313,24 +292,20 @@ func TestAbortedTxReturnsItsFirstError(t *testing.T) {
 	}
 	defer func() { _ = tx.Rollback(ctx) }()
 	livetest.Exec(t, tx, "SET LOCAL lock_timeout = '10ms'")
-	livetest.Exec(t, tx, "SAVEPOINT before")
-	in := store.WithTx(tx)
+	in := livetest.InTx(store, tx)
 	for range 2 {
 		if _, err := in.Append(ctx, eventstore.To(stream, eventstore.Exactly(1), event)); !errors.Is(err, eventstore.ErrBusy) {
 			t.Fatalf("append behind a lock: %v, want ErrBusy", err)
 		}
 	}
-	for _, err := range in.ReadStream(ctx, stream, eventstore.Range{}) {
-		if !errors.Is(err, eventstore.ErrBusy) {
-			t.Fatalf("read in the aborted transaction: got %v, want ErrBusy", err)
-		}
+	if got := streamEvents(t, in, stream); len(got) != 1 {
+		t.Fatalf("read after the timeouts: got %d events, want 1", len(got))
 	}
 
-	livetest.Exec(t, tx, "ROLLBACK TO SAVEPOINT before")
 	if err := holder.Rollback(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := in.Append(ctx, eventstore.To(stream, eventstore.Exactly(1), event)); err != nil {
-		t.Errorf("append after the savepoint was rolled back: %v", err)
+		t.Errorf("append after the lock was released: %v", err)
 	}
 }

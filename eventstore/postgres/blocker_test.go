@@ -118,7 +118,7 @@ func TestBlockerOfAnotherRoleIsNotReportedAsPrepared(t *testing.T) {
 	}
 	defer func() { _ = tx.Rollback(ctx) }()
 	stream := eventstore.NewStreamID("account", "1")
-	if _, err := store.WithTx(tx).Append(ctx, eventstore.To(stream, eventstore.NoStream, eventstore.EventData{Type: "account.opened"})); err != nil {
+	if _, err := livetest.InTx(store, tx).Append(ctx, eventstore.To(stream, eventstore.NoStream, eventstore.EventData{Type: "account.opened"})); err != nil {
 		t.Fatal(err)
 	}
 	first, held, err := store.Blocker(ctx)
@@ -178,7 +178,7 @@ func TestWaitingWritersDoNotHoldSafeHead(t *testing.T) {
 				SELECT p, 0, 't', 'k', 'c', '' FROM nextval('daybook.log_position') p WHERE false`); err != nil {
 				return err
 			}
-			_, err := store.WithTx(tx).Append(ctx, eventstore.To(hot, eventstore.AnyVersion, newEvent("x")))
+			_, err := livetest.InTx(store, tx).Append(ctx, eventstore.To(hot, eventstore.AnyVersion, newEvent("x")))
 			return err
 		})
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
@@ -95,10 +96,10 @@ func TestRetryLeavesTheCallersTransactionUsable(t *testing.T) {
 	w := eventstore.To(newStream("s"), eventstore.AnyVersion, eventWithID("first"))
 	mustAppend(t, store, w)
 	tx := beginTx(t, pool)
-	if !mustAppend(t, store.WithTx(tx), w).Repeated {
+	if !mustAppend(t, livetest.InTx(store, tx), w).Repeated {
 		t.Error("the retry was not recognised")
 	}
-	mustAppend(t, store.WithTx(tx), eventstore.To(w.Stream, eventstore.Exactly(1), newEvent("second")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(w.Stream, eventstore.Exactly(1), newEvent("second")))
 	mustCommit(t, tx)
 	if got := dataOf(streamEvents(t, store, w.Stream)); !slices.Equal(got, []string{"first", "second"}) {
 		t.Errorf("got events %q, want first, second", got)

@@ -26,7 +26,7 @@ var ErrPooler = errors.New("postgres: the connection goes through a pooler: set 
 // Call the SQL function ensure_ranges in the store's schema, and keep [Store.Run] running, which adds partitions in
 // advance.
 //
-// In a caller's transaction ([Store.WithTx], daybook.Tx), it is enough to retry the transaction. Such transactions can also get
+// In a daybook.Tx, it is enough to retry the transaction. Such transactions can also get
 // ErrNoRange after a failover, until the position sequence has been advanced.
 var ErrNoRange = sentinel.ErrNoRange
 

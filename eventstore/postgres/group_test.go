@@ -162,7 +162,7 @@ func TestGroupDoesNotWaitForOtherTransactions(t *testing.T) {
 	existing, created, key := newStream("s"), firstWrite("tx"), newKey()
 	mustAppend(t, g, eventstore.To(existing, eventstore.NoStream, newEvent("1")))
 	tx := beginTx(t, pool)
-	mustAppend(t, g.WithTx(tx), eventstore.To(existing, eventstore.AnyVersion, newEvent("2")), created)
+	mustAppend(t, livetest.InTx(g.Store, tx), eventstore.To(existing, eventstore.AnyVersion, newEvent("2")), created)
 	mustExec(t, tx, `SELECT pg_advisory_xact_lock($1)`, postgres.KeyLock(g.Store, "key", key))
 
 	lockedStream := g.joinAppend(ctx, eventstore.To(existing, eventstore.AnyVersion, newEvent("3")))

@@ -21,7 +21,7 @@ import (
 func beginAppend(t testing.TB, store *postgres.Store, pool *pgxpool.Pool, data string) pgx.Tx {
 	t.Helper()
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("open"), eventstore.NoStream, newEvent(data)))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("open"), eventstore.NoStream, newEvent(data)))
 	return tx
 }
 
@@ -71,10 +71,10 @@ func TestOrderDoesNotDependOnWhenTransactionsBegan(t *testing.T) {
 	a := beginTx(t, pool)
 	mustExec(t, a, `INSERT INTO work VALUES (1)`) // Assigns the transaction ID early.
 	b := beginTx(t, pool)
-	mustAppend(t, store.WithTx(b), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("b")))
+	mustAppend(t, livetest.InTx(store, b), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("b")))
 	mustCommit(t, b)
 	first := logEvents(t, store, eventstore.Position{})
-	mustAppend(t, store.WithTx(a), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("a")))
+	mustAppend(t, livetest.InTx(store, a), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("a")))
 	mustCommit(t, a)
 	rest := logEvents(t, store, first[len(first)-1].Position)
 	if got := append(dataOf(first), dataOf(rest)...); !slices.Equal(got, []string{"b", "a"}) {
@@ -101,7 +101,7 @@ func TestRolledBackAppendDoesNotDelayReaders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustAppend(t, store.WithTx(inner), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("undone")))
+	mustAppend(t, livetest.InTx(store, inner), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("undone")))
 	if err := inner.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestRolledBackAppendDoesNotDelayReaders(t *testing.T) {
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 3 {
 		t.Errorf("got %d events after the savepoint rollback, want 3", got)
 	}
-	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("4")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("4")))
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("5")))
 	if got := len(logEvents(t, store, eventstore.Position{})); got != 3 {
 		t.Errorf("%d events while the transaction is open, want 3", got)
@@ -145,7 +145,7 @@ func TestCommitsBetweenHeadAndPageReads(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				if _, err = store.WithTx(tx).Append(context.Background(), eventstore.To(newStream("w"), eventstore.NoStream, newEvent("1"), newEvent("2"))); err != nil {
+				if _, err = livetest.InTx(store, tx).Append(context.Background(), eventstore.To(newStream("w"), eventstore.NoStream, newEvent("1"), newEvent("2"))); err != nil {
 					t.Error(err)
 				}
 				select {
@@ -224,7 +224,7 @@ func TestSafeHeadNeverDecreases(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				if _, err := store.WithTx(tx).Append(context.Background(), eventstore.To(newStream("w"), eventstore.NoStream, newEvent("1"))); err != nil {
+				if _, err := livetest.InTx(store, tx).Append(context.Background(), eventstore.To(newStream("w"), eventstore.NoStream, newEvent("1"))); err != nil {
 					return err
 				}
 				if err := tx.Commit(context.Background()); err != nil {

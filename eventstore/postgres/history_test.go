@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // loseEventsAfter deletes every event above a position, as a failover to a lagging standby would.
@@ -70,7 +71,7 @@ func TestReadBeyondLogEndFails(t *testing.T) {
 	}
 	// A rolled-back position at the end of the log is not mistaken for a lost commit.
 	tx := beginTx(t, store.Pool())
-	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("gone")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("gone")))
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}

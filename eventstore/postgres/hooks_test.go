@@ -30,7 +30,7 @@ func runWithHook(t *testing.T, hook livetest.InlineFunc, test func(t *testing.T,
 					return err
 				}
 				return pgx.BeginFunc(context.Background(), pool, func(tx pgx.Tx) error {
-					_, err := store.WithTx(tx).Append(context.Background(), writes...)
+					_, err := livetest.InTx(store, tx).Append(context.Background(), writes...)
 					return err
 				})
 			})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -132,7 +133,7 @@ func TestReadSequenceStaysBelowTheSafeHead(t *testing.T) {
 	id := newStream("order")
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, newEvent("1"), newEvent("2")))
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("other"), eventstore.NoStream, newEvent("x")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("other"), eventstore.NoStream, newEvent("x")))
 	mustAppend(t, store, eventstore.To(id, eventstore.Exactly(2), newEvent("3")))
 	key := id.String()
 	read := func(upTo int64) eventstore.Page {

@@ -146,12 +146,12 @@ func TestTwoStoresInOneDatabase(t *testing.T) {
 			// An open append to one store does not hold back the other's safe head. A transaction that appends to both
 			// holds back both.
 			tx := beginTx(t, pool)
-			mustAppend(t, a.WithTx(tx), eventstore.To(id, eventstore.Exactly(2), newEvent("a3")))
+			mustAppend(t, livetest.InTx(a, tx), eventstore.To(id, eventstore.Exactly(2), newEvent("a3")))
 			mustAppend(t, b, eventstore.To(id, eventstore.NoStream, newEvent("b1")))
 			if got := dataOf(logEvents(t, b, eventstore.Position{})); !cmp.Equal(got, []string{"b1"}) {
 				t.Errorf("got %q in b while an append to a is open, want b1", got)
 			}
-			mustAppend(t, b.WithTx(tx), eventstore.To(id, eventstore.Exactly(1), newEvent("b2")))
+			mustAppend(t, livetest.InTx(b, tx), eventstore.To(id, eventstore.Exactly(1), newEvent("b2")))
 			mustAppend(t, b, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("behind")))
 			if got := len(logEvents(t, b, eventstore.Position{})); got != 1 {
 				t.Errorf("got %d events in b while the transaction appends to both, want 1", got)

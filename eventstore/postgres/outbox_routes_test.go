@@ -70,8 +70,8 @@ func TestRoutesPublishAppendedEvents(t *testing.T) {
 			add(`all bill-b/1 test.happened "1!"`, `all order-c/1 test.happened "3!"`, `all order-a/5 test.happened "5x"`, `some order-a/5 test.happened "5x"`,
 				`all order-a/6 test.happened "6!"`, `public of c public.test.happened "c:3!"`, `public order-a public.test.happened "a:6!"`)
 			tx := beginTx(t, pool)
-			do(store.WithTx(tx), eventstore.To(a, eventstore.Exactly(6), newEvent("7x")), eventstore.Check(b, eventstore.Exactly(1)))
-			do(store.WithTx(tx), eventstore.To(c, eventstore.Exactly(1), newEvent("8!")))
+			do(livetest.InTx(store, tx), eventstore.To(a, eventstore.Exactly(6), newEvent("7x")), eventstore.Check(b, eventstore.Exactly(1)))
+			do(livetest.InTx(store, tx), eventstore.To(c, eventstore.Exactly(1), newEvent("8!")))
 			mustCommit(t, tx)
 			add(`all order-a/7 test.happened "7x"`, `some order-a/7 test.happened "7x"`, `all order-c/2 test.happened "8!"`, `public of c public.test.happened "c:8!"`)
 
@@ -144,7 +144,7 @@ func TestRefusedAndRepeatedAppendsPublishNothing(t *testing.T) {
 	mustExec(t, pool, `UPDATE daybook.streams SET closed = true WHERE stream_id = 'order-b'`)
 	refused("closed", eventstore.ErrStreamClosed, eventstore.To(b, eventstore.Exactly(1), newEvent("x!")))
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(a, eventstore.Exactly(4), newEvent("x!")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(a, eventstore.Exactly(4), newEvent("x!")))
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}

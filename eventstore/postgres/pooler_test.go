@@ -76,7 +76,7 @@ func TestSettingsBehindATransactionPooler(t *testing.T) {
 		t.Errorf("got %d events, want 1", got)
 	}
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
 	mustCommit(t, tx)
 	if after := queryValue[string](t, pool, sql); after != before {
 		t.Errorf("the backend's settings changed from %s to %s", before, after)

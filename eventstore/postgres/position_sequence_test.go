@@ -101,7 +101,7 @@ func TestCallersTransactionIsRefusedWhileTheSequenceLags(t *testing.T) {
 		t.Errorf("insert into the outbox: got %v, want an error about the position sequence", err)
 	}
 	began := time.Now()
-	_, err := store.WithTx(beginTx(t, pool)).Append(t.Context(), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("x")))
+	_, err := livetest.InTx(store, beginTx(t, pool)).Append(t.Context(), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("x")))
 	if !errors.Is(err, postgres.ErrNoRange) {
 		t.Errorf("append: %v, want ErrNoRange", err)
 	}

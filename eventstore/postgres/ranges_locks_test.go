@@ -78,7 +78,7 @@ SELECT count(DISTINCT l.relation) FROM pg_locks l JOIN pg_class c ON c.oid = l.r
 			}
 		},
 		"a recent stream": func(tx pgx.Tx) {
-			if got := len(streamEvents(t, store.WithTx(tx), id)); got != 50 {
+			if got := len(streamEvents(t, livetest.InTx(store, tx), id)); got != 50 {
 				t.Fatalf("got %d events, want 50", got)
 			}
 		},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -99,7 +100,7 @@ func TestAppendReturnsErrNoRange(t *testing.T) {
 		}
 	}
 	tx := beginTx(t, pool)
-	if _, err := store.WithTx(tx).Append(t.Context(), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1"))); !errors.Is(err, postgres.ErrNoRange) {
+	if _, err := livetest.InTx(store, tx).Append(t.Context(), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1"))); !errors.Is(err, postgres.ErrNoRange) {
 		t.Errorf("WithTx: got %v, want ErrNoRange", err)
 	}
 	if h := store.Health(t.Context()); h.Ready || h.State != "ranges low" {
@@ -143,7 +144,7 @@ func TestEnsureRangesDoesNotBlockAppends(t *testing.T) {
 	pool := smallRanges(t)
 	store := openStore(t, pool, postgres.Config{})
 	tx := beginTx(t, pool)
-	mustAppend(t, store.WithTx(tx), eventstore.To(newStream("open"), eventstore.NoStream, newEvent("1")))
+	mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("open"), eventstore.NoStream, newEvent("1")))
 	reader := beginTx(t, pool)
 	_ = queryValue[int](t, reader, `SELECT count(*) FROM daybook.events`)
 
@@ -267,8 +268,8 @@ func TestReadStreamAcrossManyTablePartitions(t *testing.T) {
 		}
 	}
 	tx := beginTx(t, pool)
-	mustAppend(t, late.WithTx(tx), eventstore.To(id, eventstore.Exactly(appends*each), newEvent("mine")))
-	if got := len(streamEvents(t, late.WithTx(tx), id)); got != appends*each+1 {
+	mustAppend(t, livetest.InTx(late, tx), eventstore.To(id, eventstore.Exactly(appends*each), newEvent("mine")))
+	if got := len(streamEvents(t, livetest.InTx(late, tx), id)); got != appends*each+1 {
 		t.Errorf("the transaction sees %d events, want its own event too", got)
 	}
 }

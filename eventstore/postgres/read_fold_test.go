@@ -106,7 +106,7 @@ func TestFoldReadsAgreeInEveryQueryMode(t *testing.T) {
 		other := livetest.Connect(t, cfg)
 		store := openStore(t, other, postgres.Config{TransactionPooler: mode == pgx.QueryExecModeCacheDescribe})
 		wantRecorded(t, mode.String(), readForFold(ctx, store, id, eventstore.Range{}), want)
-		wantRecorded(t, mode.String()+" in a transaction", readForFold(ctx, store.WithTx(beginTx(t, other)), id, eventstore.Range{From: 2, Limit: 70}), want[1:71])
+		wantRecorded(t, mode.String()+" in a transaction", readForFold(livetest.Join(ctx, beginTx(t, other)), store, id, eventstore.Range{From: 2, Limit: 70}), want[1:71])
 		snapshots := store.Snapshots()
 		_, rest, err := snapshots.Load(prefetch.ForFold(ctx, snapshots), id, "none", 0)
 		livetest.Check(t, err)

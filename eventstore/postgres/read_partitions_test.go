@@ -144,7 +144,7 @@ func TestOldStreamIsReadFromOneTablePartition(t *testing.T) {
 		mustExec(t, store.Pool(), prepare)
 		tx := beginTx(t, store.Pool())
 		for range 20 {
-			if n := len(streamEvents(t, store.WithTx(tx), id)); n != 20 {
+			if n := len(streamEvents(t, livetest.InTx(store, tx), id)); n != 20 {
 				t.Fatalf("got %d events, want 20", n)
 			}
 		}
@@ -156,6 +156,7 @@ func TestOldStreamIsReadFromOneTablePartition(t *testing.T) {
 		}
 		sql := queryValue[string](t, tx, `SELECT statement FROM pg_prepared_statements WHERE strpos(statement, $1) > 0 AND generic_plans > 0`, "position < 201")
 		mustExec(t, tx, `SET LOCAL plan_cache_mode = force_generic_plan`)
+		mustExec(t, tx, `SET LOCAL enable_seqscan = off`) // as during each read of the store
 		if plan, err := genericPlan(t.Context(), tx.Conn(), sql); err != nil || !strings.Contains(plan, "stream_version") || strings.Contains(plan, "pkey") {
 			t.Errorf("after %s: %v\n%s", prepare, err, plan)
 		}
@@ -182,6 +183,6 @@ func TestStreamReadsAgreeInEveryQueryMode(t *testing.T) {
 		cfg := pool.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
 		tx := beginTx(t, livetest.Connect(t, cfg))
-		wantRecorded(t, mode.String(), store.WithTx(tx).ReadStream(t.Context(), write.Stream, eventstore.Range{}), want)
+		wantRecorded(t, mode.String(), livetest.InTx(store, tx).ReadStream(t.Context(), write.Stream, eventstore.Range{}), want)
 	}
 }

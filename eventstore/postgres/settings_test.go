@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -100,7 +101,7 @@ func TestReadsIgnoreOutputFormatSettings(t *testing.T) {
 		}
 		result := mustAppend(t, store, eventstore.To(stream, eventstore.AnyVersion, events...))
 		tx := beginTx(t, pool)
-		for _, reader := range []eventstore.StreamReader{store, store.WithTx(tx)} {
+		for _, reader := range []eventstore.StreamReader{store, livetest.InTx(store, tx)} {
 			for e, err := range reader.ReadStream(t.Context(), stream, eventstore.Range{From: result.Versions[stream]}) {
 				if err != nil {
 					t.Fatalf("round %d: %v", round, err)
@@ -132,7 +133,7 @@ func TestStoreIgnoresDefaultIsolation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustAppend(t, store.WithTx(writer), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
+	mustAppend(t, livetest.InTx(store, writer), eventstore.To(id, eventstore.Exactly(1), newEvent("2")))
 	reader, err := store.Pool().Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)

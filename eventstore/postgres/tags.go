@@ -73,18 +73,6 @@ func (s *Store) TaggedHead(ctx context.Context, tag string) (tagging.Head, error
 	return head, s.appends.RecordLoad(err)
 }
 
-// ReadTagged is [Store.ReadTagged] in the transaction.
-//
-// Deprecated: It only connects Daybook's packages. Use aggregate.Boundary.
-func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
-	tenant, err := t.Tenant(ctx)
-	if err = cmp.Or(t.abortCause(), err); err != nil {
-		return err
-	}
-	t.store.tellTime(q)
-	return t.store.appends.RecordLoad(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, true, q, each))
-}
-
 // KeyHolders returns the streams that hold a value.
 //
 // Deprecated: It only connects Daybook's packages. Use [eventstore.UniqueKey.Owner].
@@ -95,16 +83,4 @@ func (s *Store) KeyHolders(ctx context.Context, key tagging.Key) ([]string, erro
 	}
 	streams, err := s.sql.tags.Of(tenant).Holders(ctx, s.db(ctx), key)
 	return streams, s.appends.RecordLoad(err)
-}
-
-// KeyHolders is [Store.KeyHolders] in the transaction.
-//
-// Deprecated: It only connects Daybook's packages. Use [eventstore.UniqueKey.Owner].
-func (t *TxStore) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
-	tenant, err := t.Tenant(ctx)
-	if err = cmp.Or(t.abortCause(), err); err != nil {
-		return nil, err
-	}
-	streams, err := t.store.sql.tags.Of(tenant).Holders(ctx, t.tx, key)
-	return streams, t.store.appends.RecordLoad(err)
 }

@@ -28,9 +28,6 @@ func (s *Store) Tenant(ctx context.Context) (string, error) {
 	return tenant, err
 }
 
-// Tenant is [Store.Tenant].
-func (t *TxStore) Tenant(ctx context.Context) (string, error) { return t.store.Tenant(ctx) }
-
 // ReadTenant is [Store.ReadAll] for the tenant of ctx, and fails as [Store.Tenant] does. Its cost follows the size of the
 // tenant, not that of the log. f.Limit counts only the tenant's events. In a store without tenants, it is ReadAll.
 func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eventstore.Filter) iter.Seq2[eventstore.RecordedEvent, error] {

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -108,7 +109,7 @@ func TestWrongReadersAreCaught(t *testing.T) {
 	// overtaken leaves A open and commits B. finish commits A.
 	overtaken := func(t *testing.T, o opened) (finish func()) {
 		tx := beginTx(t, o.pool)
-		mustAppend(t, o.store.WithTx(tx), eventstore.To(newStream("slow"), eventstore.NoStream, newEvent("A")))
+		mustAppend(t, livetest.InTx(o.store, tx), eventstore.To(newStream("slow"), eventstore.NoStream, newEvent("A")))
 		mustAppend(t, o.store, eventstore.To(newStream("fast"), eventstore.NoStream, newEvent("B")))
 		return func() { mustCommit(t, tx) }
 	}

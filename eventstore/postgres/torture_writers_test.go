@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // tortureActions must each happen at least once, or the run was too short to be meaningful.
@@ -215,7 +216,7 @@ func (x *torture) appendInTx(ctx context.Context, r *rand.Rand) error {
 		linger(ctx, r)
 	}
 	writes := x.txWrites(r)
-	result, err := x.store.WithTx(tx).Append(ctx, writes...)
+	result, err := livetest.InTx(x.store, tx).Append(ctx, writes...)
 	if errors.Is(err, eventstore.ErrConflict) {
 		x.ledger.rolledBack(writes)
 		x.count("conflict")
@@ -254,7 +255,7 @@ func (x *torture) appendInSavepoint(ctx context.Context, r *rand.Rand) error {
 		return err
 	}
 	first := x.txWrites(r)
-	firstResult, err := x.store.WithTx(inner).Append(ctx, first...)
+	firstResult, err := livetest.InTx(x.store, inner).Append(ctx, first...)
 	if err != nil {
 		return err
 	}
@@ -269,7 +270,7 @@ func (x *torture) appendInSavepoint(ctx context.Context, r *rand.Rand) error {
 		return err
 	}
 	second := []eventstore.Write{eventstore.To(newStream("tx"), eventstore.NoStream, randomEvents(r, 2)...)}
-	secondResult, err := x.store.WithTx(tx).Append(ctx, second...)
+	secondResult, err := livetest.InTx(x.store, tx).Append(ctx, second...)
 	if err != nil {
 		return err
 	}
@@ -294,7 +295,7 @@ func (x *torture) appendPrepared(ctx context.Context, r *rand.Rand) error {
 	gid := uuid.NewString()
 	var result eventstore.AppendResult
 	err := pgx.BeginFunc(ctx, x.pool, func(tx pgx.Tx) (err error) {
-		if result, err = x.store.WithTx(tx).Append(ctx, writes...); err != nil {
+		if result, err = livetest.InTx(x.store, tx).Append(ctx, writes...); err != nil {
 			return err
 		}
 		if _, err := tx.Exec(ctx, `PREPARE TRANSACTION '`+gid+`'`); err != nil {

@@ -104,7 +104,7 @@ func TestKeysLoadWhenPoolIsExhausted(t *testing.T) {
 		f.restart()
 		livetest.Check(t, pgx.BeginFunc(t.Context(), f.pool, func(tx pgx.Tx) error {
 			f.wantDecoded(events, e, ann)
-			must(f.store.WithTx(tx).Append(t.Context(), write(events, bob)))
+			must(livetest.InTx(f.store, tx).Append(t.Context(), write(events, bob)))
 			return f.keys.Rotate(t.Context())
 		}))
 		f.forget("ann")

@@ -296,7 +296,7 @@ func appendWithoutCommit(s *site) (repair func()) {
 	e, err := apptest.Events.Encode(apptest.Shipped{})
 	livetest.Check(s.t, err)
 	store := livetest.Store(s.t, s.owner, postgres.Config{})
-	_, err = store.WithTx(s.openTransaction()).Append(s.t.Context(), eventstore.To(eventstore.NewStreamID("order", "open"), eventstore.NoStream, e))
+	_, err = livetest.InTx(store, s.openTransaction()).Append(s.t.Context(), eventstore.To(eventstore.NewStreamID("order", "open"), eventstore.NoStream, e))
 	livetest.Check(s.t, err)
 	return s.terminatePrintedBackend
 }

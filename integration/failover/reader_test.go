@@ -70,7 +70,7 @@ func TestDocumentedReaderGrantsSuffice(t *testing.T) {
 		// A wait that lasts also looks at the end of the log, and on a standby at earlier epochs.
 		tx, err := r.pool.Begin(ctx)
 		check(t, err)
-		open, err := r.store.WithTx(tx).Append(ctx, r.oneCent("open"))
+		open, err := livetest.InTx(r.store, tx).Append(ctx, r.oneCent("open"))
 		check(t, err)
 		for _, token := range []eventstore.Token{open.Token, foreign.Token} {
 			if _, err := r.get(r.async)(db, atLeast(token, 300*time.Millisecond)...); !errors.Is(err, eventstore.ErrHistory) && !errors.As(err, new(*projection.StaleError)) {

@@ -251,7 +251,7 @@ func TestStandbyWaitsForCommitsOutOfOrder(t *testing.T) {
 	tx, err := r.pool.Begin(t.Context())
 	check(t, err)
 	defer tx.Rollback(t.Context())
-	_, err = r.store.WithTx(tx).Append(t.Context(), r.oneCent("all"))
+	_, err = livetest.InTx(r.store, tx).Append(t.Context(), r.oneCent("all"))
 	check(t, err)
 	r.deposit()
 	resume := r.pause(standby)

@@ -43,8 +43,8 @@ func TestEarlierPositionThatCommitsLater(t *testing.T) {
 	t.Parallel()
 	pool, s := newPostgres(t)
 	slow := begin(t, pool)
-	livetest.Check(t, put(t, s.WithTx(slow), "", Blocked{[]string{"a"}})) // position 1
-	livetest.Check(t, put(t, s, "", Blocked{[]string{"a"}}))              // position 2
+	livetest.Check(t, put(t, livetest.InTx(s, slow), "", Blocked{[]string{"a"}})) // position 1
+	livetest.Check(t, put(t, s, "", Blocked{[]string{"a"}}))                      // position 2
 
 	var seen []int
 	receipt, err := book(t.Context(), s, "a", "", func(saw int) error {
@@ -62,7 +62,7 @@ func TestConflictLeavesTheCallersTransactionUsable(t *testing.T) {
 	t.Parallel()
 	pool, s := newPostgres(t)
 	tx := begin(t, pool)
-	inTx := s.WithTx(tx)
+	inTx := livetest.InTx(s, tx)
 	livetest.Check(t, put(t, s, "first", Named{"ann"}))
 	wantIs(t, put(t, inTx, "second", Named{"ann"}), eventstore.ErrTaken)
 	_, err := book(t.Context(), inTx, "a", "", func(int) error { return put(t, s, "", Blocked{[]string{"a"}}) }, once)
@@ -156,7 +156,7 @@ func TestLargeAppendTakesOneLock(t *testing.T) {
 		payloads = append(payloads, Blocked{[]string{"all", strconv.Itoa(i)}}, Named{strconv.Itoa(i)})
 	}
 	tx := begin(t, pool)
-	livetest.Check(t, put(t, s.WithTx(tx), "bulk", payloads...))
+	livetest.Check(t, put(t, livetest.InTx(s, tx), "bulk", payloads...))
 	if n := livetest.QueryValue[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()`); n > 3 {
 		t.Errorf("the append holds %d advisory locks, want the store's, that of its position and the gate of callers' transactions", n)
 	}

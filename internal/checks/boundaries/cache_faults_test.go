@@ -93,7 +93,7 @@ func TestCachedBoundaryEndsWithAPromotion(t *testing.T) {
 	s := livetest.Store(t, pool, postgres.Config{})
 	l := newGuestList()
 	late := begin(t, pool)
-	fill(t, s.WithTx(late), "lost", "a", 1)
+	fill(t, livetest.InTx(s, late), "lost", "a", 1)
 	fill(t, s, "kept", "a", long)
 	livetest.Until(t, replica, "the standby has the later events", `SELECT count(*) = $1 FROM daybook.events`, long)
 	livetest.Exec(t, replica, `SELECT pg_promote()`)

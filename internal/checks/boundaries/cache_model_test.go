@@ -43,7 +43,7 @@ func TestCachedModel(t *testing.T) {
 		switch room, kind := rooms[random.IntN(2)], random.IntN(20); {
 		case kind < 4 && len(open) < 3:
 			open = append(open, begin(t, pool))
-			add(s.WithTx(open[len(open)-1]), room)
+			add(livetest.InTx(s, open[len(open)-1]), room)
 		case kind < 10 && len(open) > 0:
 			end()
 		case kind == 10 && len(streams) > 0:

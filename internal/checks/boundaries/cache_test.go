@@ -68,7 +68,8 @@ func (l *guestList) wantCurrent(t *testing.T, s aggregate.Store, room string) (s
 
 func readBoundary[S any](t *testing.T, s aggregate.Store, b *aggregate.Boundary[S], room string) (state S) {
 	t.Helper()
-	_, err := aggregate.Transact(t.Context(), s, func(w *aggregate.Work) (err error) {
+	ctx, s := joining(t.Context(), s)
+	_, err := aggregate.Transact(ctx, s, func(w *aggregate.Work) (err error) {
 		state, err = b.Read(w, room)
 		return err
 	})
@@ -128,11 +129,11 @@ func TestCachedBoundarySeesAnEarlierPositionThatCommitsLater(t *testing.T) {
 	fill(t, s, "before", "a", long)
 	slow := begin(t, pool)
 	undone := begin(t, pool)
-	fill(t, s.WithTx(slow), "slow", "a", 1)
-	fill(t, s.WithTx(undone), "undone", "a", long)
+	fill(t, livetest.InTx(s, slow), "slow", "a", 1)
+	fill(t, livetest.InTx(s, undone), "undone", "a", long)
 	fill(t, s, "after", "a", long)
 	for range 3 {
-		l.wantCurrent(t, s.WithTx(undone), "a")
+		l.wantCurrent(t, livetest.InTx(s, undone), "a")
 		l.wantCurrent(t, s, "a")
 	}
 	if skipped := l.wantCurrent(t, s, "a"); skipped != long {

@@ -129,8 +129,17 @@ func decided(payloads ...any) func(int) ([]any, error) {
 	return func(int) ([]any, error) { return payloads, nil }
 }
 
+// joining returns the context and the store for a unit of work, which runs in the transaction of s if that has one.
+func joining(ctx context.Context, s aggregate.Store) (context.Context, aggregate.Store) {
+	if in, ok := s.(livetest.TxStore); ok {
+		return livetest.Join(ctx, in.Tx), in.Store
+	}
+	return ctx, s
+}
+
 // book reads a room's boundary, calls afterRead, and appends a booking to a new stream.
 func book(ctx context.Context, s aggregate.Store, room, guest string, afterRead func(saw int) error, opts ...aggregate.HandleOption) (aggregate.Receipt, error) {
+	ctx, s = joining(ctx, s)
 	return aggregate.Transact(ctx, s, func(w *aggregate.Work) error {
 		saw, err := rooms.Read(w, room)
 		if err == nil && afterRead != nil {

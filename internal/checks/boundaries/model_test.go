@@ -116,7 +116,7 @@ func (m *model) violate(format string, args ...any) {
 func (m *model) start(a *actor) {
 	*a = actor{tx: begin(m.t, m.pool), result: make(chan error, 1), allowed: func() bool { return true }, apply: func() {}}
 	m.streams++
-	s, result, stream := m.store.WithTx(a.tx), a.result, fmt.Sprint(m.streams)
+	s, result, stream := livetest.InTx(m.store, a.tx), a.result, fmt.Sprint(m.streams)
 	value := string(rune('a' + m.random.IntN(3)))
 	send := func(stream string, event any) { go func() { result <- put(m.t, s, stream, event) }() }
 	switch kind := m.random.IntN(10); {
@@ -192,6 +192,10 @@ func (m *model) settle() {
 		}
 		if a.allowed() != (a.err == nil) {
 			m.violate("an append returned %v, but the model allows it: %t", a.err, a.allowed())
+		}
+		if a.err != nil { // a rejected append has released its locks, so an earlier actor may no longer wait
+			m.settle()
+			return
 		}
 	}
 }

@@ -162,12 +162,14 @@ func TestErasuresReachWhatHandlersReadThroughAnyStore(t *testing.T) {
 		"embedded": loadThrough(func(pgx.Tx) aggregate.Store { return struct{ daybook.Store }{app.Store()} }),
 		"detached": loadThrough(func(pgx.Tx) aggregate.Store { return detachedStore{app.Store()} }),
 		"observed": loadThrough(func(pgx.Tx) aggregate.Store { return onlookingStore{app.Store()} }),
-		"in_tx":    loadThrough(func(tx pgx.Tx) aggregate.Store { return opened.WithTx(tx) }),
+		"in_tx": func(ctx context.Context, tx pgx.Tx, card string) (string, error) {
+			return loadThrough(func(pgx.Tx) aggregate.Store { return app.Store() })(app.WithTx(tx).Context(ctx), tx, card)
+		},
 		"read_stream": readThrough(func(ctx context.Context, _ pgx.Tx, card eventstore.StreamID) (storedEvents, error) {
 			return app.Store().ReadStream(ctx, card, eventstore.Range{}), nil
 		}),
 		"read_in_tx": readThrough(func(ctx context.Context, tx pgx.Tx, card eventstore.StreamID) (storedEvents, error) {
-			return opened.WithTx(tx).ReadStream(ctx, card, eventstore.Range{}), nil
+			return app.Store().ReadStream(app.WithTx(tx).Context(ctx), card, eventstore.Range{}), nil
 		}),
 		"read_snapshot": readThrough(func(ctx context.Context, _ pgx.Tx, card eventstore.StreamID) (storedEvents, error) {
 			_, events, err := opened.Snapshots().Load(ctx, card, "none", 0)

@@ -55,8 +55,8 @@ func (r *receiptFixture) emitInTx(ctx context.Context, tx pgx.Tx, key string) er
 		return outbox.Enqueue(context.Background(), sp, outbox.Message{Topic: "mail", Key: key, Type: "receipt"})
 	})
 	command := commands.Enqueue(ctx, tx, bus.Command{Type: "order.ship", Target: key, Key: key, ContentType: "application/json", Data: []byte("{}")})
-	_, event := r.store.WithTx(tx).Append(context.Background(), receiptEvent("audit", key))
-	_, decision := aggregate.NewRepository(r.store.WithTx(tx), apptest.OrderType).Handle(ctx, key, func(o apptest.Order) ([]apptest.Event, error) {
+	_, event := livetest.InTx(r.store, tx).Append(context.Background(), receiptEvent("audit", key))
+	_, decision := aggregate.NewRepository(r.store, apptest.OrderType).Handle(livetest.Join(ctx, tx), key, func(o apptest.Order) ([]apptest.Event, error) {
 		if o.Status == "paid" {
 			return nil, errors.New("already paid")
 		}

@@ -253,7 +253,7 @@ func TestShapesCoverAnAppendInFlight(t *testing.T) {
 	tx, err := f.pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }()
-	_, err = f.store.WithTx(tx).Append(t.Context(), f.encode(finePaid[paidNoted](), paidNoted{1, "slow"}))
+	_, err = livetest.InTx(f.store, tx).Append(t.Context(), f.encode(finePaid[paidNoted](), paidNoted{1, "slow"}))
 	livetest.Check(t, err)
 	f.write(finePaid[paidAmount](), paidAmount{2})
 	f.deploy(finePaid[paidNoted]())

@@ -203,7 +203,7 @@ func TestTxCommitWakesConsumers(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	s := newTxShop(t, pool, beginSQL, daybook.Config{}, func(s *txShop) { s.Relay(apptest.NewRecorder()) })
-	store, err := s.Open(t.Context())
+	_, err := s.Open(t.Context())
 	livetest.Check(t, err)
 	channel := make(chan string, 1)
 	cfg := pool.Config()
@@ -227,8 +227,8 @@ func TestTxCommitWakesConsumers(t *testing.T) {
 		"Publish": func(ctx context.Context, tx pgx.Tx) error {
 			return s.WithTx(tx).Publish(ctx, outbox.Message{Topic: "t", Key: "k", Type: "t"})
 		},
-		"Store.WithTx": func(ctx context.Context, tx pgx.Tx) error {
-			_, err := store.WithTx(tx).Append(ctx, placedEvent(t, "2"))
+		"Append": func(ctx context.Context, tx pgx.Tx) error {
+			_, err := s.WithTx(tx).Append(ctx, placedEvent(t, "2"))
 			return err
 		},
 	} {

@@ -262,11 +262,8 @@ func (a *tokenApp) append(ctx context.Context, s tokenStep) (result eventstore.A
 			return err
 		})
 	case tokenOwnTx:
-		err = pgx.BeginFunc(ctx, a.pool, func(tx pgx.Tx) error {
-			store, err := a.Open(ctx)
-			if err == nil {
-				result, err = store.WithTx(tx).Append(ctx, write)
-			}
+		err = pgx.BeginFunc(ctx, a.pool, func(tx pgx.Tx) (err error) {
+			result, err = a.WithTx(tx).Append(ctx, write)
 			return err
 		})
 	default:

@@ -54,10 +54,8 @@ func TestWholeCommitInBatchesOfOne(t *testing.T) {
 	program := wholeOne(wholeView)
 	program.BatchSize = 1
 	w := newWholeWorld(t, program, wholeHooks{})
-	for _, commit := range []wholeCommit{wholeInApp, wholeInStore} {
-		w.append(w.app.Store(), wholeAppend{Events: 2, Streams: 2, Commit: commit})
-		w.append(w.app.Store(), wholeAppend{Events: 9, Streams: 4, Commit: commit})
-	}
+	w.append(w.app.Store(), wholeAppend{Events: 2, Streams: 2, Commit: wholeInApp})
+	w.append(w.app.Store(), wholeAppend{Events: 9, Streams: 4, Commit: wholeInApp})
 	w.run()
 	w.settle()
 }
@@ -80,18 +78,16 @@ func TestWholeCommitWithRejectedAppends(t *testing.T) {
 	program := wholeOne(wholeView)
 	program.BatchSize = 1
 	w := newWholeWorld(t, program, wholeHooks{})
-	for _, commit := range []wholeCommit{wholeInStore, wholeInApp} {
-		writes := w.writes(wholeAppend{Events: 2, Streams: 2})
-		conflict := eventstore.To(eventstore.NewStreamID("account", "other"), eventstore.Exactly(7), writes[0].Events...)
-		livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
-			for i, write := range []eventstore.Write{conflict, conflict, writes[0], conflict, writes[1], conflict} {
-				if _, err := w.inTx(tx, commit).Append(t.Context(), write); err != nil && !errors.Is(err, eventstore.ErrConflict) {
-					t.Errorf("%s: append %d: %v", commit, i, err)
-				}
+	writes := w.writes(wholeAppend{Events: 2, Streams: 2})
+	conflict := eventstore.To(eventstore.NewStreamID("account", "other"), eventstore.Exactly(7), writes[0].Events...)
+	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
+		for i, write := range []eventstore.Write{conflict, conflict, writes[0], conflict, writes[1], conflict} {
+			if _, err := w.app.WithTx(tx).Append(t.Context(), write); err != nil && !errors.Is(err, eventstore.ErrConflict) {
+				t.Errorf("append %d: %v", i, err)
 			}
-			return nil
-		}))
-	}
+		}
+		return nil
+	}))
 	w.run()
 	w.settle()
 }
@@ -103,7 +99,7 @@ func TestWholeCommitWithTheAppendOfAHook(t *testing.T) {
 	w := newWholeWorld(t, program, wholeHooks{})
 	writes := w.writes(wholeAppend{Events: 2, Streams: 2})
 	hooked := livetest.Store(t, w.pool, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-		_, err := w.store.WithTx(tx).Append(ctx, writes[1])
+		_, err := w.app.WithTx(tx).Append(ctx, writes[1])
 		return err
 	})})
 	_, err := hooked.Append(t.Context(), writes[0])
@@ -170,14 +166,12 @@ func TestWholeCommitThatIsTooLargeIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newWholeWorld(t, wholeOne(wholeView), wholeHooks{})
 	w.append(w.app.Store(), wholeAppend{Events: 20_000, Streams: 4, Commit: wholeInApp})
-	for _, commit := range []wholeCommit{wholeInApp, wholeInStore} {
-		writes := w.writes(wholeAppend{Events: 20_001, Streams: 3})
-		err := pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error { return appendEach(t.Context(), w.inTx(tx, commit), writes) })
-		if !errors.Is(err, eventstore.ErrInvalid) || !strings.Contains(err.Error(), "20001 events") || !strings.Contains(err.Error(), "several transactions") {
-			t.Errorf("%s: got %v, want an error with the number of events and the remedy", commit, err)
-		}
-		delete(w.sizes, "a1")
+	writes := w.writes(wholeAppend{Events: 20_001, Streams: 3})
+	err := pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error { return appendEach(t.Context(), w.app.WithTx(tx), writes) })
+	if !errors.Is(err, eventstore.ErrInvalid) || !strings.Contains(err.Error(), "20001 events") || !strings.Contains(err.Error(), "several transactions") {
+		t.Errorf("got %v, want an error with the number of events and the remedy", err)
 	}
+	delete(w.sizes, "a1")
 	w.run()
 	w.settle()
 }
@@ -207,7 +201,7 @@ func TestWholeCommitsInTheQueueOfAnInlineView(t *testing.T) {
 	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) (err error) {
 		for _, write := range w.writes(wholeAppend{Events: 700, Streams: 20}) {
 			err = errors.Join(err, pgx.BeginFunc(t.Context(), tx, func(savepoint pgx.Tx) error {
-				_, err := older.WithTx(savepoint).Append(t.Context(), write)
+				_, err := livetest.InTx(older, savepoint).Append(t.Context(), write)
 				return err
 			}))
 		}

@@ -40,7 +40,7 @@ func wholeSteps(kinds ...wholeStepKind) *rapid.Generator[[]wholeStep] {
 			Tenant:  rapid.IntRange(0, 1).Draw(t, "tenant"),
 			Fault:   rapid.SampledFrom([]wholeFault{4: wholeError, wholeLasting, wholeOutage, wholeDisconnect, ""}).Draw(t, "fault"),
 			Shares:  rapid.Bool().Draw(t, "shares a stream"),
-			Commit:  rapid.SampledFrom([]wholeCommit{wholeInApp, wholeSingle, wholeInStore, wholeSingle}).Draw(t, "commit"),
+			Commit:  rapid.SampledFrom([]wholeCommit{wholeInApp, wholeSingle, wholeInApp, wholeSingle}).Draw(t, "commit"),
 		}
 	})
 	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) wholeStep {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -36,9 +35,8 @@ type wholeAppend struct {
 type wholeCommit string
 
 const (
-	wholeSingle  wholeCommit = ""
-	wholeInApp   wholeCommit = "App.WithTx"
-	wholeInStore wholeCommit = "Store.WithTx"
+	wholeSingle wholeCommit = ""
+	wholeInApp  wholeCommit = "App.WithTx"
 )
 
 // wholeWorld runs a program. It is also the oracle: after each transaction of a projection, before the worker goes on, it
@@ -49,7 +47,6 @@ type wholeWorld struct {
 	t       *testing.T
 	pool    *pgxpool.Pool
 	app     *daybook.App
-	store   *postgres.Store
 	log     livetest.LogBuffer
 	tenants [2]context.Context
 
@@ -78,7 +75,7 @@ func newWholeWorld(t *testing.T, p wholeProgram, hooks wholeHooks) *wholeWorld {
 	})
 	livetest.Check(t, w.app.Migrate(t.Context()))
 	var err error
-	w.store, err = w.app.Open(t.Context())
+	_, err = w.app.Open(t.Context())
 	livetest.Check(t, err)
 	livetest.Exec(t, w.pool, wholePauseSQL)
 	for i := range w.tenants {
@@ -159,18 +156,11 @@ func (w *wholeWorld) append(to eventstore.Appender, a wholeAppend) {
 	} else if inTx {
 		err = appendEach(ctx, to, writes)
 	} else {
-		err = pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return appendEach(ctx, w.inTx(tx, a.Commit), writes) })
+		err = pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return appendEach(ctx, w.app.WithTx(tx), writes) })
 	}
 	if err != nil {
 		w.t.Errorf("append %+v: %v", a, err)
 	}
-}
-
-func (w *wholeWorld) inTx(tx pgx.Tx, commit wholeCommit) eventstore.Appender {
-	if commit == wholeInApp {
-		return w.app.WithTx(tx)
-	}
-	return w.store.WithTx(tx)
 }
 
 func appendEach(ctx context.Context, to eventstore.Appender, writes []eventstore.Write) error {

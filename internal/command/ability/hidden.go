@@ -18,7 +18,7 @@ type Search struct {
 // FindHidden calls found at most once, with the abilities of the [Describer] behind an undeclared wrapper. If the wrapper
 // embeds that store, it does so before it returns. Otherwise only a read can find the store; see [Search.Attach].
 func (s *Set) FindHidden(found func(hidden *Set)) *Search {
-	if s.IsOwn() || s.InTransaction {
+	if s.IsOwn() {
 		return nil
 	}
 	if hidden := findEmbedded(reflect.ValueOf(s.Store), maxWrappers); hidden != nil {

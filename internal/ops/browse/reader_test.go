@@ -87,7 +87,7 @@ func TestTailWaitsForALateCommit(t *testing.T) {
 	tx, err := pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }()
-	add(t, store.WithTx(tx), "a-late", "", 1)
+	add(t, livetest.InTx(store, tx), "a-late", "", 1)
 	add(t, store, "b-other", "", 1)
 	add(t, store, "a-last", "", 1)
 	done := errors.New("done")

@@ -316,7 +316,7 @@ func TestStalledSafeHead(t *testing.T) {
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }()
 	event := eventstore.EventData{Type: "placed", SchemaVersion: 1, ContentType: "text/plain"}
-	_, err = store.WithTx(tx).Append(t.Context(), eventstore.To(eventstore.NewStreamID("cart", "1"), eventstore.NoStream, event))
+	_, err = livetest.InTx(store, tx).Append(t.Context(), eventstore.To(eventstore.NewStreamID("cart", "1"), eventstore.NoStream, event))
 	livetest.Check(t, err)
 	s.exec(events(1))
 

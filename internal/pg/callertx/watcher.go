@@ -94,19 +94,6 @@ func (e *ending) readFate(ctx context.Context) (joined.Fate, error) {
 	return fate, nil
 }
 
-// QueueWatch adds a statement to b that makes w watch the transaction on conn, in which b runs.
-func (w *Watcher) QueueWatch(b *pgx.Batch, conn *pgx.Conn) {
-	w.Limit.queue(b, conn)
-	b.Queue(`SELECT pg_current_xact_id()::text`).QueryRow(func(row pgx.Row) error {
-		var xid string
-		err := row.Scan(&xid)
-		if err == nil {
-			w.watch(xid, conn)
-		}
-		return err
-	})
-}
-
 func (w *Watcher) watch(xid string, conn *pgx.Conn) *ending {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/saga/store"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
@@ -38,7 +39,7 @@ func TestOldMarkDoesNotDelayTimers(t *testing.T) {
 			tx, err := pool.Begin(t.Context())
 			must(err)
 			e := eventstore.EventData{ID: uuid.New(), Type: "poked", SchemaVersion: 1, ContentType: "application/json", Data: []byte("{}")}
-			_, err = events.WithTx(tx).Append(t.Context(), eventstore.To(eventstore.StreamID{Category: "script", ID: stream}, eventstore.AnyVersion, e))
+			_, err = livetest.InTx(events, tx).Append(t.Context(), eventstore.To(eventstore.StreamID{Category: "script", ID: stream}, eventstore.AnyVersion, e))
 			must(err)
 			return tx
 		}

@@ -126,7 +126,7 @@ func (w *scriptFixture) appendInTx(ctx context.Context, stream string, event any
 	if err != nil {
 		return nil, err
 	}
-	_, err = w.store.WithTx(tx).Append(ctx, eventstore.To(eventstore.StreamID{Category: "script", ID: stream}, eventstore.AnyVersion, d))
+	_, err = livetest.InTx(w.store, tx).Append(ctx, eventstore.To(eventstore.StreamID{Category: "script", ID: stream}, eventstore.AnyVersion, d))
 	if err != nil {
 		_ = tx.Rollback(ctx)
 	}

@@ -2,12 +2,15 @@ package livetest
 
 import (
 	"context"
+	"iter"
 	"log/slog"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/inlining"
 )
 
@@ -32,4 +35,24 @@ func (f InlineFunc) Apply(ctx context.Context, tx pgx.Tx, events []eventstore.Re
 
 func (InlineFunc) Begin(*pgx.Batch, inlining.Demand, inlining.Mode) inlining.Fold {
 	panic("livetest: an InlineFunc has no views")
+}
+
+// Join returns a context whose reads and writes run in tx, as that of daybook.Tx.
+func Join(ctx context.Context, tx pgx.Tx) context.Context { return callertx.FromPgx(tx).Bind(ctx) }
+
+// TxStore calls a store with contexts that join one transaction.
+type TxStore struct {
+	Store *postgres.Store
+	Tx    pgx.Tx
+}
+
+// InTx returns store inside tx.
+func InTx(store *postgres.Store, tx pgx.Tx) TxStore { return TxStore{store, tx} }
+
+func (s TxStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	return s.Store.Append(Join(ctx, s.Tx), writes...)
+}
+
+func (s TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+	return s.Store.ReadStream(Join(ctx, s.Tx), stream, r)
 }
