@@ -30,7 +30,7 @@ func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasur
 	if err != nil {
 		return status, err
 	}
-	return a.checks.FinishErasure(ctx, status, fmt.Sprintf("subject %q is forgotten", subject))
+	return a.checks.FinishErasure(status, fmt.Sprintf("subject %q is forgotten", subject))
 }
 
 // erasingTenant returns the tenant of ctx, or "" without [Config.Tenants]. The erasure checks its state.
@@ -65,7 +65,7 @@ func (a *App) DeleteStream(ctx context.Context, stream eventstore.StreamID, acto
 	if err != nil {
 		return status, err
 	}
-	return a.checks.FinishErasure(ctx, status, fmt.Sprintf("stream %q is deleted", stream))
+	return a.checks.FinishErasure(status, fmt.Sprintf("stream %q is deleted", stream))
 }
 
 // Erasures returns the API that starts, lists, exports and imports erasures and deletions.

@@ -108,7 +108,7 @@ func (t Tenants) Delete(ctx context.Context, name, actor, reason string) (erasur
 	if cfg := &t.app.cfg; cfg.cluster != nil {
 		onShards = cfg.cluster.FinishDeletion(ctx, name, cfg.shard)
 	}
-	return t.app.checks.FinishErasure(ctx, status, fmt.Sprintf("tenant %q is deleted", name), onShards...)
+	return t.app.checks.FinishErasure(status, fmt.Sprintf("tenant %q is deleted", name), onShards...)
 }
 
 // Adopt copies a store without tenants into a new tenant: its streams, personal data, erasures and idempotency keys.

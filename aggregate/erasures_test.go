@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -69,6 +70,7 @@ func TestAnErasureInvalidatesCachesAndSnapshots(t *testing.T) {
 
 // overtakenSnapshots completes an erasure during each Save, which then stores its snapshot and returns err.
 type overtakenSnapshots struct {
+	ability.Fake
 	snapshot.Store
 	events *erasingStore
 	err    error
@@ -85,7 +87,7 @@ func TestSnapshotThatAnErasureOvertakesIsDeleted(t *testing.T) {
 		ctx := t.Context()
 		store := &erasingStore{Store: memory.New(memory.Config{})}
 		repo := aggregate.NewRepository(store, store.people(),
-			aggregate.WithSnapshots(overtakenSnapshots{store.Snapshots(), store, saveErr}, snapshot.Every(1)))
+			aggregate.WithSnapshots(overtakenSnapshots{Store: store.Snapshots(), events: store, err: saveErr}, snapshot.Every(1)))
 		_, err := repo.Handle(ctx, "1", func(uint64) ([]personNamed, error) { return []personNamed{{"1", "Ann"}}, nil })
 		if err := errors.Join(err, repo.Snapshots().Drain(ctx)); err != nil || store.erasures != 1 {
 			t.Fatalf("got %d saves and %v, want one", store.erasures, err)
@@ -98,6 +100,7 @@ func TestSnapshotThatAnErasureOvertakesIsDeleted(t *testing.T) {
 
 // blindingSnapshots makes the erasure count unreadable during each Save. Its Delete fails with deleteErr, if that is set.
 type blindingSnapshots struct {
+	ability.Fake
 	snapshot.Store
 	events    *erasingStore
 	deleteErr error
@@ -123,7 +126,7 @@ func TestSnapshotThatCannotBeCheckedIsDeletedOrNamed(t *testing.T) {
 		must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
 			return []personNamed{{"1", "Ann"}}, nil
 		}))
-		blinding := &blindingSnapshots{store.Snapshots(), store, deleteErr}
+		blinding := &blindingSnapshots{Store: store.Snapshots(), events: store, deleteErr: deleteErr}
 		err := aggregate.NewRepository(store, store.people(), aggregate.WithSnapshots(blinding, snapshot.Every(1))).Snapshots().Rebuild(ctx, "1")
 		if err == nil || !errors.Is(err, store.err) || strings.Contains(err.Error(), "Snapshots().Drop") != (deleteErr != nil) {
 			t.Errorf("if Delete returns %v: got %v, want the failed check, and a remedy only for a snapshot that remains", deleteErr, err)

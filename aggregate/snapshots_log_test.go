@@ -12,11 +12,13 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
 // brokenStore is a snapshot store whose loads and saves can be made to fail.
 type brokenStore struct {
+	ability.Fake
 	snapshot.Store
 	load, save atomic.Bool
 }

@@ -13,11 +13,13 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
 // gatedStore is a snapshot store whose saves block until the test releases them.
 type gatedStore struct {
+	ability.Fake
 	snapshot.Store
 	arrived chan snapshot.Snapshot
 	release chan error
@@ -206,7 +208,10 @@ func TestSnapshotsOutliveTheirCommand(t *testing.T) {
 }
 
 // panicStore panics in Save.
-type panicStore struct{ snapshot.Store }
+type panicStore struct {
+	ability.Fake
+	snapshot.Store
+}
 
 func (panicStore) Save(context.Context, snapshot.Snapshot, int) error { panic("store panicked") }
 
@@ -220,7 +225,7 @@ func TestSnapshotQueueSurvivesPanics(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	for name, opts := range map[string][]aggregate.Option{
-		"store":    {aggregate.WithSnapshots(panicStore{store.Snapshots()}, withoutLogs(snapshot.Every(1)))},
+		"store":    {aggregate.WithSnapshots(panicStore{Store: store.Snapshots()}, withoutLogs(snapshot.Every(1)))},
 		"observer": {aggregate.WithSnapshots(store.Snapshots(), withoutLogs(snapshot.Every(1))), aggregate.WithObserver(&panicObserver{})},
 		"codec": {aggregate.WithSnapshots(store.Snapshots(), withoutLogs(snapshot.Policy{
 			When: snapshot.Every(1).When, Codec: &panicCodec{eventstore.Msgpack, true}, Revision: 1}))},

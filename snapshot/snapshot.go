@@ -30,10 +30,9 @@ type Snapshot struct {
 // IsZero reports whether s is the zero Snapshot, which means that none was found.
 func (s Snapshot) IsZero() bool { return s.Version == 0 }
 
-// Store holds the newest few snapshots of each stream and fingerprint. Each event store implementation provides one. A
-// Store is safe for concurrent use. If a method fails, the repository logs the error and falls back to the events.
-//
-// A Store must see the same events as the repository's event store.
+// Store holds the newest few snapshots of each stream and fingerprint. The PostgreSQL and memory stores each provide
+// one, and repositories accept no other. A Store is safe for concurrent use. If a method fails, the repository logs the
+// error and falls back to the events.
 //
 // Snapshots with an outdated fingerprint remain until they are deleted, because an older release may still be running.
 type Store interface {

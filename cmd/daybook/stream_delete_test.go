@@ -39,9 +39,10 @@ func TestStreamDeleteSurvivesRestoreAndTransfer(t *testing.T) {
 	expect(exitRefused, `no stream "order-3"`, "stream", "delete", "order-3", "--reason=r", "--yes")
 	expect(0, "is closed", "stream", "delete", "order-2", "--reason=ticket 7", "--actor=support", "--yes", "--no-wait")
 	during := source.run("", "export")
-	livetest.Exec(t, source.pool, `INSERT INTO daybook.shapes (scope, revision, record) VALUES ('erased snapshots', 1, '{"order": "0001-01-01T00:00:00Z"}')`)
-	deleted := expect(0, "is deleted (1 event)", "stream", "delete", "order-2", "--reason=again", "--yes")
-	wantContains(t, deleted, `its own snapshot store for aggregate "order"`)
+	// An earlier release wrote these rows for snapshot stores outside the database. They stop nothing.
+	livetest.Exec(t, source.pool, `INSERT INTO daybook.shapes (scope, revision, record) VALUES
+		('erased snapshots', 1, '{"order": "0001-01-01T00:00:00Z"}'), ('outside snapshots order', 1, '{"since": "2020-01-01T00:00:00Z", "personal": true}')`)
+	expect(0, "is deleted (1 event)", "stream", "delete", "order-2", "--reason=again", "--yes")
 	expect(0, "stream order-2", "erasure", "list")
 	expect(0, "no defects", "check")
 	wantContains(t, expect(0, "deleted", "stream", "show", "order-2"), "support", "ticket 7")

@@ -32,7 +32,7 @@ VALUES ('saga-payout', 1, 0, 0, 63, 'web', now() + interval '1 day')`)
 		recorded(`"code": "new-check", "suspicion": true, "accepted": true`): "0000",
 		recorded(`"code": "deletion-unchecked"`):                             risky,
 		recorded(`"code": "renamed-job", "guess": true`):                     risky,
-		recorded(`"code": "snapshots-not-erased"`):                           proven,
+		recorded(`"code": "view-differs-from-replay"`):                       proven,
 		dropped("item"):      suspected,
 		dropped("unmatched"): suspected,
 		dropped("start"):     "0000", // only earlier releases counted it

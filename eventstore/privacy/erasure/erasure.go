@@ -168,7 +168,7 @@ VALUES ($1, $2, $3, $4, CASE WHEN $5 THEN clock_timestamp() ELSE $6 END) ON CONF
 const stallTimeout = 30 * time.Second
 
 // Forget is like [Erasures.Await], but also returns an error for each copy that remains or could not be checked.
-// It does not know an App's Config.Accept or its snapshot stores, so use App.Forget if you have an App.
+// It does not know an App's Config.Accept, so use App.Forget if you have an App.
 func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 	status, err := e.Await(ctx, r)
 	if err != nil {

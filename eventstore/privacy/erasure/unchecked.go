@@ -91,7 +91,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	if len(subjects) == 0 {
 		return nil
 	}
-	err := e.addRemains(ctx, subjects, bySubject, uncheckedConsumers, idleCallbacks, staleViews, keptTables, uncleanedSnapshots, outsideCopies)
+	err := e.addRemains(ctx, subjects, bySubject, uncheckedConsumers, idleCallbacks, staleViews, keptTables, outsideCopies)
 	if err == nil && slices.ContainsFunc(page, Status.hasDeletedTenant) {
 		var left []finding.Finding
 		left, err = e.nullTenantFindings(ctx)
@@ -152,7 +152,7 @@ SELECT count(*), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}' AN
 	if err != nil {
 		return nil, err
 	}
-	if found, err = e.appendRemains(ctx, found, uncleanedSnapshots, staleViews, idleCallbacks, keptTables, outsideCopies); err != nil {
+	if found, err = e.appendRemains(ctx, found, staleViews, idleCallbacks, keptTables, outsideCopies); err != nil {
 		return nil, err
 	}
 	if withCleartext > 0 {

@@ -47,7 +47,6 @@ var scenarios = map[string]struct {
 	"declarations":  {testDeclarations, []string{"declarations of projections"}},
 	"mirrors":       {testMirrors, []string{"mirrors"}},
 	"losses":        {testLosses, []string{"lost commits"}},
-	"own snapshots": {testSnapshotStores, []string{"snapshot stores"}},
 }
 
 func TestEveryCheckIsRaisedAndPassed(t *testing.T) {

@@ -32,6 +32,15 @@ func (c *Checker) LogRemains(status erasure.Status) []Finding {
 	return found
 }
 
+// FinishErasure adds the places on other shards to the status of a completed erasure. It then logs what remains, and
+// returns an error for each proven remainder that is not accepted.
+func (c *Checker) FinishErasure(status erasure.Status, result string, onShards ...Finding) (erasure.Status, error) {
+	for _, f := range onShards {
+		status.Unchecked = append(status.Unchecked, f.Cause+": "+f.Remedy)
+	}
+	return status, c.reportRemains(append(status.Findings(), onShards...), result)
+}
+
 // reportRemains logs the findings of a completed erasure, and returns those that are not accepted, a guess or a suspicion.
 func (c *Checker) reportRemains(found []Finding, result string) (err error) {
 	finding.Accept(found, c.release.Accept)

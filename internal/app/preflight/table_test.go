@@ -43,7 +43,7 @@ func TestEveryRowIsComplete(t *testing.T) {
 			require(row.when&gates == 0, "an audit does not run before the start")
 		}
 		if first, ok := firstOfList[row.list]; ok && row.list != unlisted {
-			require(row.when&^(onErasure|beforeUpgrade|afterMigrate) == first.when&^beforeUpgrade && row.needsBroker == first.needsBroker, "it must run whenever its list is replaced")
+			require(row.when&^(beforeUpgrade|afterMigrate) == first.when&^beforeUpgrade && row.needsBroker == first.needsBroker, "it must run whenever its list is replaced")
 		} else {
 			firstOfList[row.list] = row
 		}

@@ -297,37 +297,3 @@ func TestObserveStoreMustReturnAStore(t *testing.T) {
 	daybook.Aggregate(app, plainTill)
 	apptest.WantError(t, app.Migrate(t.Context()), "Config.ObserveStore: the result is nil")
 }
-
-func (s till) evolveTwice(e tillEvent) till { return s.evolve(e).evolve(e) }
-
-func TestWrappedSnapshotsAreAuditedAndErased(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	app := apptest.New(t, pgtest.New(t, pgtest.WithShortCaches()), func(*daybook.App) {})
-	wrapper := struct{ daybook.Store }{app.Store()}
-	snapshots := aggregate.WithSnapshots(wrapper, snapshot.Every(100))
-	before := aggregate.NewRepository(wrapper, plainTill, snapshots)
-	mustHandleTill(t, before, "a", tillEmits(tillPaid{5}))
-	livetest.Check(t, before.Snapshots().Rebuild(ctx, "a"))
-	after := aggregate.NewRepository(wrapper, aggregate.Define("till", till.evolveTwice, tillEvents), snapshots)
-	if got, err := after.Load(ctx, "a"); got.State.total() != 10 {
-		t.Errorf("after a change to Evolve: got %+v, %v, want the 10 cents of a replay", got, err)
-	}
-	livetest.Check(t, after.Snapshots().Drain(ctx))
-
-	opened, err := app.Open(ctx)
-	livetest.Check(t, err)
-	shelves := map[string]*shelf{}
-	for name, store := range map[string]aggregate.Store{"opened": opened, "embedded": wrapper, "named": &narrowWrapper{next: opened}} {
-		shelves[name] = &shelf{events: store}
-		tills := aggregate.NewRepository(store, plainTill, aggregate.WithSnapshots(shelves[name], snapshot.Every(1)))
-		mustHandleTill(t, tills, "a", tillEmits(tillPaid{1}))
-		livetest.Check(t, tills.Snapshots().Drain(ctx))
-		shelves[name].want(t, name, "a")
-	}
-	_, err = app.DeleteStream(ctx, plainTill.Stream("a"), "support", "test")
-	livetest.Check(t, err)
-	for name, own := range shelves {
-		own.want(t, name+", after the deletion")
-	}
-}

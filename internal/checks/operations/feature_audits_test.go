@@ -16,7 +16,6 @@ var acceptedFindings = []string{
 	"deletion-unchecked:shard/s1", "deletion-unchecked:shard/s2", // after a move
 	"deletion-unchecked:outbox-relay", "deletion-unchecked:notices", "deletion-unchecked:prices",
 	"erasure-unchecked:outbox-relay", "erasure-unchecked:notices", "erasure-unchecked:prices",
-	"deletion-unchecked:snapshots/account", "erasure-unchecked:snapshots/account",
 	"deletion-unchecked:search/balances", "deletion-unchecked:search/inline_balances", // only with a restricted role
 }
 

@@ -20,7 +20,7 @@ var (
 var features = []feature{
 	streams, erasures, cleanup, people, idempotency, tags, views, search, pastStates, snapshots, windows, schedules, messaging,
 	deadLetters, heldTimers, failedCommands, sagas, splitOrders, refusedSteps, retriedWrites, droppedEvents, queuedCommands, audits,
-	shelvedSnapshots, historyFiles, mirrors, commits,
+	historyFiles, mirrors, commits,
 }
 
 var operations = []operation{rebuild, newVersion, forget, deleteStream, deleteTenant, exportAndImport, dumpAndRestore, adopt, move, edit, backfill}

@@ -14,7 +14,6 @@ import (
 type outside struct {
 	mu       sync.Mutex
 	time     time.Time
-	shelf    sync.Map // see shelvedSnapshots
 	targets  targets
 	repaired map[string]bool
 	effects  map[effect][]string // the details of each occurrence

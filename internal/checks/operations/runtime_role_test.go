@@ -62,8 +62,8 @@ SELECT string_agg(xmin::text, ' ' ORDER BY xmin::text) FROM (
 			unchecked = append(unchecked, f.Subject)
 		}
 		slices.Sort(unchecked)
-		if !slices.Equal(unchecked, []string{"notices", "outbox-relay", "prices", "search/balances", "search/inline_balances", "snapshots/account"}) {
-			t.Errorf("the deletion reports copies in %q, want the inboxes, the broker, the owner's indexes and the shelf without an App", unchecked)
+		if !slices.Equal(unchecked, []string{"notices", "outbox-relay", "prices", "search/balances", "search/inline_balances"}) {
+			t.Errorf("the deletion reports copies in %q, want the inboxes, the broker and the owner's indexes", unchecked)
 		}
 		checkRows()
 		t.wantGone(pool, schema.DeleteTenant)

@@ -91,7 +91,6 @@ type shop struct {
 	outside  *outside
 	broker   *broker
 	accounts *aggregate.Repository[Account, AccountEvent]
-	shelved  *aggregate.Repository[Account, AccountEvent]
 	tickets  *aggregate.Repository[int, SeatTaken]
 	orders   *aggregate.Repository[Order, OrderEvent]
 	vouchers *aggregate.Repository[int, Granted]

@@ -175,19 +175,3 @@ func TestDetourReachesItsTargetAtMostOnce(t *testing.T) {
 		}
 	}
 }
-
-func TestSnapshotStoresAreListedOnceAndBounded(t *testing.T) {
-	t.Parallel()
-	var all ability.SnapshotStores
-	for i := range 20 {
-		store := ability.SnapshotStore{Category: "note", Store: memory.New(memory.Config{}).Snapshots(), Personal: func() bool { return false }}
-		for range 2 {
-			if got := all.Add(store); got != (i < 16) {
-				t.Errorf("store %d is listed: %t", i+1, got)
-			}
-		}
-	}
-	if n := len(all.List()); n != 16 {
-		t.Errorf("got %d stores, want 16", n)
-	}
-}

@@ -187,10 +187,10 @@ func (r *Reading) isLastingIncident(f findingstore.Stored) bool {
 	return f.Incident && r.At.Sub(f.CheckedAt) < time.Minute || f.Code == findingstore.LogUnsafe || f.Code == findingstore.PrivilegeExcess
 }
 
-// isHarmful reports whether readers get wrong results now or can change the store, work was lost, or a cleaning has failed.
+// isHarmful reports whether readers get wrong results now or can change the store, or work was lost.
 // Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
-	return f.Incident || f.Code == "view-differs-from-replay" || f.Code == findingstore.SnapshotsNotErased || f.Code == findingstore.CommitsLost
+	return f.Incident || f.Code == "view-differs-from-replay" || f.Code == findingstore.CommitsLost
 }
 
 func (r *Reading) checkFindings() {
