@@ -43,7 +43,7 @@ func (a *App) wasSent(ctx context.Context, c bus.Command) (bool, error) {
 		return false, nil
 	}
 	place := origin.Place{Store: lazyStore{a}, Scope: c.Scope, Tenant: c.Metadata.Tenant}
-	if err := place.Lock(ctx, lazyStore{a}, c.Key); err != nil {
+	if err := place.Lock(ctx, c.Key); err != nil {
 		return false, err
 	}
 	return place.Holds(ctx, c.Key)

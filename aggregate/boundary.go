@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
@@ -122,25 +121,22 @@ func (b *Boundary[S]) Read(w *Work, value string) (S, error) {
 
 func (b *boundary) readValue(w *Work, value string) (stateBox, error) {
 	var none stateBox
-	tags := w.abilities.Tags
 	switch {
 	case w.ended.Load():
 		return none, misuse("boundary %q was read after the unit of work ended: use a Work only inside the function passed to Transact", b.tag)
 	case w.failed != nil:
 		return none, w.failed
-	case !tags.IsOn():
-		return none, w.fail(misuse("a store of type %T cannot read boundary %q: %s", w.store, b.tag, tags.Off.Remedy))
 	case len(w.conditions) == tagging.MaxConditions:
 		return none, w.fail(misuse("boundary %q exceeds the limit of %d reads in a unit of work: split the command", b.tag, tagging.MaxConditions))
 	}
-	state, err := b.read(w, tags.Value, tagging.Query{Key: tagging.Key{Name: b.tag, Value: value}, Types: b.stored})
+	state, err := b.read(w, tagging.Query{Key: tagging.Key{Name: b.tag, Value: value}, Types: b.stored})
 	if err != nil {
 		return none, w.fail(wrapStoreError(w.operation, err))
 	}
 	return state, nil
 }
 
-func (b *boundary) read(w *Work, store ability.TagReader, q tagging.Query) (state stateBox, _ error) {
+func (b *boundary) read(w *Work, q tagging.Query) (state stateBox, _ error) {
 	invalid := &eventstore.InvalidError{Field: "boundary", Value: b.tag, Reason: "is read with a value that no event can have"}
 	if q.Value == "" { // the result would be the zero state, whatever has been stored
 		invalid.Remedy = "pass a value that is not empty"
@@ -156,7 +152,7 @@ func (b *boundary) read(w *Work, store ability.TagReader, q tagging.Query) (stat
 	if b.timed {
 		q.Now = &now
 	}
-	state, condition, err := b.readStored(w, store, q)
+	state, condition, err := b.readStored(w, q)
 	w.conditions = append(w.conditions, condition)
 	writes, _, _ := w.writes()
 	for _, write := range writes {
@@ -170,7 +166,7 @@ func (b *boundary) read(w *Work, store ability.TagReader, q tagging.Query) (stat
 }
 
 // readAll folds all stored events that q selects.
-func (b *boundary) readAll(w *Work, store ability.TagReader, q tagging.Query) (state stateBox, condition tagging.Condition, err error) {
+func (b *boundary) readAll(w *Work, q tagging.Query) (state stateBox, condition tagging.Condition, err error) {
 	condition.Query = q
 	var read *replaycheck.Read
 	if checker := w.checker(); checker != nil {
@@ -179,7 +175,7 @@ func (b *boundary) readAll(w *Work, store ability.TagReader, q tagging.Query) (s
 	}
 	var seen tokens.Builder
 	later := false // the read has reached the events that a repeated command did not see
-	err = store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
+	err = w.store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
 		if version, pinned := w.pinned[e.Stream]; later || pinned && e.Version > version {
 			later = true
 			return nil

@@ -3,7 +3,6 @@ package aggregate
 import (
 	"errors"
 	"hash/maphash"
-	"reflect"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -11,7 +10,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/command/tokens"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -70,12 +68,11 @@ func (c *boundaryCache) sweep(store string, counts personal.Erasures) {
 }
 
 // readStored folds the stored events that q selects, starting from a cached state if there is a valid one.
-func (b *boundary) readStored(w *Work, store ability.TagReader, q tagging.Query) (stateBox, tagging.Condition, error) {
-	heads := w.abilities.TagHeads
-	if !heads.IsOn() || w.pinned != nil || !reflect.ValueOf(w.store).Comparable() {
-		return b.readAll(w, store, q)
+func (b *boundary) readStored(w *Work, q tagging.Query) (stateBox, tagging.Condition, error) {
+	if w.abilities.TaggedHead == nil || w.pinned != nil {
+		return b.readAll(w, q)
 	}
-	r := cachedRead{boundary: b, work: w, store: store, heads: heads.Value, query: q, key: b.cache.key(w, q.Value)}
+	r := cachedRead{boundary: b, work: w, query: q, key: b.cache.key(w, q.Value)}
 	if cached, ok := b.cache.get(r.key); ok {
 		state, condition, err := r.resume(cached)
 		if errors.Is(err, tagging.ErrOutdated) && cached.version > 0 {
@@ -86,7 +83,7 @@ func (b *boundary) readStored(w *Work, store ability.TagReader, q tagging.Query)
 			return state, condition, err
 		}
 	}
-	state, condition, err := b.readAll(w, store, q)
+	state, condition, err := b.readAll(w, q)
 	if err == nil && condition.Seen.Count >= cacheAfterEvents {
 		if copier, err := b.cache.copier(); err != nil {
 			b.reportUncached(w.abilities, uncopyableType(err), err)
@@ -106,8 +103,6 @@ func emptyPoint(copier *stateCopier) resumePoint {
 type cachedRead struct {
 	boundary *boundary
 	work     *Work
-	store    ability.TagReader
-	heads    ability.TagHeadReader
 	query    tagging.Query
 	key      eventstore.StreamID
 	outdated bool // the entry has failed a check
@@ -179,7 +174,7 @@ func (r *cachedRead) foldAfter(state stateBox, from resumePoint, head int64) (re
 	f := resumedFold{state: state, next: from, condition: tagging.Condition{Query: r.query, Seen: from.prefix.Seen}}
 	f.condition.Known = from.prefix
 	anchored := from.version == 0
-	err := r.store.ReadTagged(r.work.ctx, f.condition.Query, func(e eventstore.RecordedEvent) (err error) {
+	err := r.work.store.ReadTagged(r.work.ctx, f.condition.Query, func(e eventstore.RecordedEvent) (err error) {
 		if !anchored {
 			if e.Position.Ordinal() != from.prefix.Through || e.ID != from.lastID {
 				return tagging.ErrOutdated
@@ -233,7 +228,7 @@ func (r *cachedRead) head(from resumePoint) (tagging.Head, error) {
 	if from.replayed < cacheAfterEvents {
 		return tagging.Head{}, nil
 	}
-	head, err := r.heads.TaggedHead(r.work.ctx, r.query.Name)
+	head, err := r.work.abilities.TaggedHead(r.work.ctx, r.query.Name)
 	// Without a stamp, only this caller cannot use the cache. The entry may still be valid for others.
 	if r.outdated && head.Stamp != 0 {
 		r.boundary.cache.remove(r.key)
@@ -246,11 +241,7 @@ func (r *cachedRead) countErasures(hasPersonal bool) (uint64, error) {
 	if !hasPersonal {
 		return 0, nil
 	}
-	counter := r.work.abilities.Erasures
-	if !counter.IsOn() {
-		return 0, tagging.ErrOutdated
-	}
-	counts, err := counter.Value.ErasuresByTenant(r.work.ctx)
+	counts, err := r.work.abilities.Erasures(r.work.ctx)
 	if errors.Is(err, personal.ErrNoKeys) { // the personal fields may have been those of another store
 		return 0, tagging.ErrOutdated
 	}

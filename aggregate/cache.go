@@ -32,7 +32,7 @@ func WithCache(maxBytes int) Option {
 // setUpCache creates the cache. uncopyable is the reason why states cannot be copied, or nil. Only a cache that the
 // caller has asked for fails.
 func (r *repository) setUpCache(maxBytes *int, uncopyable error) error {
-	size := r.abilities.Cache.Value
+	size := r.abilities.Cache
 	if maxBytes != nil {
 		size = *maxBytes
 	}
@@ -135,7 +135,7 @@ func (r *repository) cacheLoaded(stream eventstore.StreamID, l *loaded) {
 	if r.warnOfType != nil {
 		r.warnOfType()
 	}
-	if r.cache == nil || l.version == 0 || l.resumePoint != nil || r.missesErasures() {
+	if r.cache == nil || l.version == 0 || l.resumePoint != nil {
 		return
 	}
 	point, ok := r.newResumePoint(*l)
@@ -172,7 +172,7 @@ func (m *member) isLarge() bool {
 // command, and the next load folds the command's events.
 func (m *member) cacheCommitted() {
 	r := m.repository
-	if r.cache == nil || r.missesErasures() {
+	if r.cache == nil {
 		return
 	}
 	copied, ok := m.copyCommitted()

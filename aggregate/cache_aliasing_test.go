@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -56,6 +57,7 @@ func TestNoTwoReadsOfABoundaryShareAState(t *testing.T) {
 
 // clockStore is a memory store whose appends can fail, and whose boundaries can be cached.
 type clockStore struct {
+	ability.Fake
 	*memory.Store
 	failure error
 	head    int64
@@ -69,7 +71,7 @@ func (s *clockStore) Append(ctx context.Context, writes ...eventstore.Write) (ev
 	return s.Store.Append(ctx, writes...)
 }
 
-func (s *clockStore) TaggedHead(context.Context, string) (tagging.Head, error) {
+func (s *clockStore) taggedHead(context.Context, string) (tagging.Head, error) {
 	return tagging.Head{Position: s.head, Stamp: 1}, nil
 }
 
@@ -103,6 +105,7 @@ type clockRun struct {
 
 func newClockRun(t *testing.T, kind stateKind, seed uint64, catalog *eventstore.Catalog) *clockRun {
 	store := &clockStore{Store: memory.New(memory.Config{})}
+	store.Abilities().TaggedHead = store.taggedHead
 	opts := append(kind.options(store.Snapshots()), aggregate.WithRetry(new(sleeps).retry()))
 	return &clockRun{
 		t: t, kind: kind, random: rand.New(rand.NewPCG(seed, 0)), store: store, catalog: catalog,

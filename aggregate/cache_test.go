@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/google/uuid"
@@ -17,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -243,14 +243,9 @@ func TestOnlyAFailedReadEvictsCachedState(t *testing.T) {
 }
 
 // replaceableStore is a store whose contents a test can replace, as a database restore does.
-type replaceableStore struct{ current atomic.Pointer[memory.Store] }
-
-func (s *replaceableStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
-	return s.current.Load().Append(ctx, writes...)
-}
-
-func (s *replaceableStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
-	return s.current.Load().ReadStream(ctx, id, r)
+type replaceableStore struct {
+	ability.Fake
+	*memory.Store
 }
 
 func TestCacheDetectsRestoredHistory(t *testing.T) {
@@ -261,8 +256,7 @@ func TestCacheDetectsRestoredHistory(t *testing.T) {
 		"shorter":                     {"ink"},
 		"empty":                       {},
 	} {
-		var store replaceableStore
-		store.current.Store(memory.New(memory.Config{}))
+		store := replaceableStore{Store: memory.New(memory.Config{})}
 		w := &spyObserver{}
 		shelves := newShelves(&store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 		must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", stock("pen", "pen", "pen")))
@@ -271,7 +265,7 @@ func TestCacheDetectsRestoredHistory(t *testing.T) {
 		if len(events) > 0 {
 			must[aggregate.Result[shelf]](t)(newShelves(restored).Handle(t.Context(), "a", stock(events...)))
 		}
-		store.current.Store(restored)
+		store.Store = restored
 		for range 2 {
 			got := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 			if int(got.Version) != len(events) || got.State.Stock["ink"] != len(events) || got.State.Stock["pen"] != 0 {
@@ -286,7 +280,15 @@ func TestCacheDetectsRestoredHistory(t *testing.T) {
 }
 
 // endlessStore pretends that every stream has one event, and discards appends.
-type endlessStore struct{ event eventstore.EventData }
+type endlessStore struct {
+	ability.Fake
+	*memory.Store
+	event eventstore.EventData
+}
+
+func endless(event eventstore.EventData) *endlessStore {
+	return &endlessStore{Store: memory.New(memory.Config{}), event: event}
+}
 
 func (e *endlessStore) Append(_ context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	return eventstore.AppendResult{Versions: map[eventstore.StreamID]eventstore.Version{writes[0].Stream: 2}}, nil
@@ -330,8 +332,8 @@ func TestCacheIsBoundedByBytes(t *testing.T) {
 	use := func(cacheBytes int) (grown int, last [2]eventstore.LoadObservation) {
 		w := &spyObserver{}
 		grown = heapAfter(func() any {
-			shelves := newShelves(&endlessStore{data}, aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
-			counts := newCounts(&endlessStore{counted}, aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
+			shelves := newShelves(endless(data), aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
+			counts := newCounts(endless(counted), aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
 			for i := range streams {
 				id := fmt.Sprintf("%030d", i)
 				if _, err := shelves.Handle(t.Context(), id, stock("pen")); err != nil {
@@ -378,7 +380,7 @@ func TestCacheCountsItsOverhead(t *testing.T) {
 	data.ID = uuid.New()
 	const limit = 4 << 20
 	grown := heapAfter(func() any {
-		shelves := newShelves(&endlessStore{data}, aggregate.WithCache(limit))
+		shelves := newShelves(endless(data), aggregate.WithCache(limit))
 		for i := range max(testscale.N(100_000), 10_000) {
 			must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), fmt.Sprintf("%030d", i)))
 		}

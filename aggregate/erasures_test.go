@@ -3,8 +3,6 @@ package aggregate_test
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"strings"
 	"testing"
 
@@ -12,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -21,12 +20,17 @@ type personNamed struct {
 }
 
 type erasingStore struct {
+	ability.Fake
 	*memory.Store
 	erasures uint64
 	err      error
 }
 
-func (s *erasingStore) Erasures(context.Context) (uint64, error) { return s.erasures, s.err }
+func newErasingStore(erasures uint64) *erasingStore {
+	s := &erasingStore{Store: memory.New(memory.Config{}), erasures: erasures}
+	s.Abilities().Erasures = func(context.Context) (personal.Erasures, error) { return personal.Erasures{Total: s.erasures}, s.err }
+	return s
+}
 
 // people returns a type whose state is the store's erasure count at the time of the fold.
 func (s *erasingStore) people() *aggregate.Type[uint64, personNamed] {
@@ -36,7 +40,7 @@ func (s *erasingStore) people() *aggregate.Type[uint64, personNamed] {
 
 func TestAnErasureInvalidatesCachesAndSnapshots(t *testing.T) {
 	t.Parallel()
-	ctx, store := t.Context(), &erasingStore{Store: memory.New(memory.Config{}), erasures: 3}
+	ctx, store := t.Context(), newErasingStore(3)
 	repo := aggregate.NewRepository(store, store.people(), aggregate.WithCache(1<<20), aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)))
 	wantSnapshots := func(want int64) {
 		t.Helper()
@@ -85,7 +89,7 @@ func TestSnapshotThatAnErasureOvertakesIsDeleted(t *testing.T) {
 	t.Parallel()
 	for _, saveErr := range []error{nil, context.DeadlineExceeded} {
 		ctx := t.Context()
-		store := &erasingStore{Store: memory.New(memory.Config{})}
+		store := newErasingStore(0)
 		repo := aggregate.NewRepository(store, store.people(),
 			aggregate.WithSnapshots(overtakenSnapshots{Store: store.Snapshots(), events: store, err: saveErr}, snapshot.Every(1)))
 		_, err := repo.Handle(ctx, "1", func(uint64) ([]personNamed, error) { return []personNamed{{"1", "Ann"}}, nil })
@@ -122,7 +126,7 @@ func TestSnapshotThatCannotBeCheckedIsDeletedOrNamed(t *testing.T) {
 	t.Parallel()
 	for deleteErr, want := range map[error]int64{nil: 0, errors.New("read-only"): 1} {
 		ctx := t.Context()
-		store := &erasingStore{Store: memory.New(memory.Config{})}
+		store := newErasingStore(0)
 		must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
 			return []personNamed{{"1", "Ann"}}, nil
 		}))
@@ -141,7 +145,7 @@ func TestSnapshotThatCannotBeCheckedIsDeletedOrNamed(t *testing.T) {
 func TestAnErasureInvalidatesCachesOfFormerlyPersonalFields(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	store := &erasingStore{Store: memory.New(memory.Config{})}
+	store := newErasingStore(0)
 	must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
 		return []personNamed{{"1", "Ann"}}, nil
 	}))
@@ -161,7 +165,7 @@ func TestAnErasureInvalidatesCachesOfFormerlyPersonalFields(t *testing.T) {
 func TestSnapshotsOfFormerlyPersonalFieldsDoNotOutliveAnErasure(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	store := &erasingStore{Store: memory.New(memory.Config{})}
+	store := newErasingStore(0)
 	must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
 		return []personNamed{{"1", "Ann"}}, nil
 	}))
@@ -182,51 +186,5 @@ func TestSnapshotsOfFormerlyPersonalFieldsDoNotOutliveAnErasure(t *testing.T) {
 	store.erasures++
 	if got, err := second.Load(ctx, "1"); got.State != 1 || err != nil {
 		t.Errorf("the state was folded at %d erasures, %v, want 1", got.State, err)
-	}
-}
-
-func TestCacheOfPersonalFieldsNeedsTheErasureCount(t *testing.T) {
-	t.Parallel()
-	store := &erasingStore{Store: memory.New(memory.Config{})}
-	defer func() {
-		if text := fmt.Sprint(recover()); !strings.Contains(text, "has no method Erasures") {
-			t.Errorf("got panic %s, want one about Erasures", text)
-		}
-	}()
-	aggregate.NewRepository(struct{ aggregate.Store }{store}, store.people(), aggregate.WithCache(1<<20))
-}
-
-func TestFormerlyPersonalFieldsAreNotKeptWithoutTheErasureCount(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	store := &erasingStore{Store: memory.New(memory.Config{})}
-	must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
-		return []personNamed{{"1", "Ann"}}, nil
-	}))
-	type untagged struct{ ID, Name string }
-	people := aggregate.Define("person", func(uint64, untagged) uint64 { return store.erasures },
-		eventstore.NewCatalog(eventstore.TypeOf[untagged]("person.named")))
-	var log strings.Builder
-	policy := snapshot.Every(1)
-	policy.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	repo := aggregate.NewRepository(struct{ aggregate.Store }{store}, people, aggregate.WithCache(1<<20), aggregate.WithSnapshots(store.Snapshots(), policy))
-	must[aggregate.Result[uint64]](t)(repo.Handle(ctx, "1", func(uint64) ([]untagged, error) { return []untagged{{ID: "1"}}, nil }))
-	if err := repo.Snapshots().Drain(ctx); err != nil {
-		t.Fatal(err)
-	}
-
-	store.erasures++
-	if got, err := repo.Load(ctx, "1"); got.State != 1 || err != nil {
-		t.Errorf("the state was folded at %d erasures, %v, want 1", got.State, err)
-	}
-	if n, err := store.Snapshots().DeleteCategory(ctx, "person"); n != 0 || err != nil {
-		t.Errorf("%d snapshots, %v, want none", n, err)
-	}
-	const cause = "has no method Erasures"
-	if err := repo.Snapshots().Rebuild(ctx, "1"); err == nil || !strings.Contains(err.Error(), cause) {
-		t.Errorf("Rebuild: got %v, want an error about Erasures", err)
-	}
-	if strings.Count(log.String(), cause) != 1 {
-		t.Errorf("got the log %q, want one warning about Erasures", log.String())
 	}
 }

@@ -89,11 +89,6 @@ func TestExclusive(t *testing.T) {
 		t.Errorf("outcome stored before the lock: got %+v, %v, want a duplicate", result, err)
 	}
 	wantEvents(3)
-	// Exclusive has no effect on a store that cannot lock streams.
-	plain := &plainStore{newStub()}
-	if result, err := newAccounts(plain).Handle(t.Context(), "a", Deposit{1}.Decide, exclusive); err != nil || result.Version != 1 {
-		t.Errorf("store without locks: got %+v, %v, want version 1", result, err)
-	}
 	// Locking fails.
 	store.lock = func(func() error) error { return fmt.Errorf("wait: %w", context.DeadlineExceeded) }
 	if _, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, exclusive); !errors.Is(err, context.DeadlineExceeded) {

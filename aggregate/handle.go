@@ -122,7 +122,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	}
 	c.config.refusals = append(c.config.refusals, r.typ.refusals...)
 	if r.useQueues {
-		c.queues = []queueKey{{r.abilities.Store, stream}}
+		c.queues = []queueKey{{r.store, stream}}
 	}
 	c.uses = new(cacheUses)
 	defer c.uses.end()

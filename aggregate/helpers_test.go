@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 func TestMain(m *testing.M) {
@@ -80,6 +81,7 @@ var shelfType = aggregate.Define("shelf", shelf.Evolve, shelfCatalog)
 
 // stub is an in-memory store that records appends. Its hooks let a test make appends, reads and locks fail.
 type stub struct {
+	ability.Fake
 	*memory.Store
 	append func(next appendFunc, writes []eventstore.Write) (eventstore.AppendResult, error)
 	read   func() error

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"hash/maphash"
-	"reflect"
 	"sync/atomic"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
@@ -18,7 +18,7 @@ import (
 var keyLocks = newKeyedMutex[keyLockID](holdTimeout)
 
 type keyLockID struct {
-	store      any
+	store      ability.Store
 	scope, key string
 }
 
@@ -28,10 +28,7 @@ func (k *commandKey) lock(ctx context.Context) (unlock func(repeated bool), err 
 	if k.private {
 		return func(bool) {}, nil
 	}
-	id, history := keyLockID{k, k.claim.Scope, k.claim.Key}, (*keyHistory)(nil)
-	if reflect.ValueOf(k.store).Comparable() { // otherwise the store has no identity, and the call shares no lock or history
-		id.store, history = k.store, historyOf(k.store)
-	}
+	id, history := keyLockID{k.store, k.claim.Scope, k.claim.Key}, historyOf(k.store)
 	var held *ticket
 	release := func() {}
 	if !k.option.failIfRunning {
@@ -45,9 +42,9 @@ func (k *commandKey) lock(ctx context.Context) (unlock func(repeated bool), err 
 		return nil, err
 	}
 	waited := held.granted != nil
-	k.likelyDuplicate = waited || history != nil && history.likelyDuplicate(k.claim)
+	k.likelyDuplicate = waited || history.likelyDuplicate(k.claim)
 	return func(repeated bool) {
-		if history != nil && keydetail.InvalidOf(k.option) == nil {
+		if keydetail.InvalidOf(k.option) == nil {
 			history.add(k.claim, repeated)
 		}
 		release()
@@ -74,7 +71,7 @@ var (
 	historySeed  = maphash.MakeSeed()
 )
 
-func historyOf(store any) *keyHistory {
+func historyOf(store ability.Store) *keyHistory {
 	id := maphash.Comparable(historySeed, store)
 	if h, ok := histories.Get(id); ok {
 		return h

@@ -9,10 +9,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // failingLookupStore fails the lookup of whether a command has expired.
 type failingLookupStore struct {
+	ability.Fake
 	*memory.Store
 	fails error
 }

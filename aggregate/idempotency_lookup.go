@@ -27,9 +27,9 @@ func (c *command) repeatOnly(ctx context.Context, invalid error) (Receipt, error
 // firstOutcome returns the success or refusal that is stored for the key and the request of a bus command, whose handler
 // has ctx. For an expiry, another request or an unused key, it returns the error of the option's [keydetail.Repeat]. Like
 // a duplicate, it waits for a call with that key that runs in this process, or has written and not yet committed.
-func (o *IdempotencyOption) firstOutcome(ctx context.Context, abilities *ability.Set, tenant string) (eventstore.Outcome, error) {
+func (o *IdempotencyOption) firstOutcome(ctx context.Context, store ability.Store, tenant string) (eventstore.Outcome, error) {
 	invalid := keydetail.InvalidOf(o)
-	k, err := newCommandKey(ctx, abilities, tenant, o, "transact", nil)
+	k, err := newCommandKey(ctx, store, tenant, o, "transact", nil)
 	if err != nil { // no outcome can be stored under such a key
 		return eventstore.Outcome{}, invalid
 	}
@@ -62,13 +62,8 @@ func (o *IdempotencyOption) firstOutcome(ctx context.Context, abilities *ability
 }
 
 // awaitWriter waits for a transaction that has written under the key.
-func (k *commandKey) awaitWriter(ctx context.Context) (err error) {
-	switch a := k.abilities; {
-	case a.AwaitKey != nil:
-		err = a.AwaitKey(ctx, k.claim)
-	case a.Locks.IsOn(): // a wrapper may hide a PostgreSQL store
-		err = a.Locks.Value.WithStreamsLocked(ctx, &k.claim, nil, func(context.Context, eventstore.LockedStreams) error { return nil })
-	}
+func (k *commandKey) awaitWriter(ctx context.Context) error {
+	err := k.store.Abilities().AwaitKey(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrInvalid) { // a transaction that cannot lock, such as a read-only one, may still read
 		return nil
 	}

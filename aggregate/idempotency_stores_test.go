@@ -11,26 +11,18 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// storeValue cannot be compared with ==.
-type storeValue struct {
-	*memory.Store
-	_ []int
-}
-
 func noWork(*aggregate.Work) error { return nil }
 
 func TestKeyInProgressInOneStoreIsFreeInAnother(t *testing.T) {
 	a, b := memory.New(memory.Config{}), memory.New(memory.Config{})
-	for name, stores := range map[string][2]aggregate.Store{"pointers": {a, b}, "values": {storeValue{Store: a}, storeValue{Store: b}}} {
-		key := aggregate.WithIdempotencyKey(name, aggregate.ForRequest(nil), aggregate.TellIfRunning())
-		var inner aggregate.Receipt
-		outer, err := aggregate.Transact(t.Context(), stores[0], func(*aggregate.Work) (err error) {
-			inner, err = aggregate.Transact(t.Context(), stores[1], noWork, key)
-			return err
-		}, key)
-		if err != nil || inner.Repeated || outer.Repeated || inner.Attempts != 1 {
-			t.Errorf("%s: got inner %+v, outer %+v, error %v, want both executed", name, inner, outer, err)
-		}
+	key := aggregate.WithIdempotencyKey("k", aggregate.ForRequest(nil), aggregate.TellIfRunning())
+	var inner aggregate.Receipt
+	outer, err := aggregate.Transact(t.Context(), a, func(*aggregate.Work) (err error) {
+		inner, err = aggregate.Transact(t.Context(), b, noWork, key)
+		return err
+	}, key)
+	if err != nil || inner.Repeated || outer.Repeated || inner.Attempts != 1 {
+		t.Errorf("got inner %+v, outer %+v, error %v, want both executed", inner, outer, err)
 	}
 }
 

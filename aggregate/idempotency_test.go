@@ -11,7 +11,6 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
 func newAccounts(store aggregate.Store, opts ...aggregate.Option) *aggregate.Repository[Account, Event] {
@@ -465,18 +464,6 @@ func TestExpire(t *testing.T) {
 	}
 	if _, err := aggregate.Expire(ctx, store, ""); !errors.Is(err, eventstore.ErrInvalid) {
 		t.Errorf("empty key: got %v, want ErrInvalid", err)
-	}
-}
-
-// plainStore can only append and read.
-type plainStore struct{ aggregate.Store }
-
-func TestKeysRequireOnceAppender(t *testing.T) {
-	t.Parallel()
-	store := &plainStore{memory.New(memory.Config{})}
-	_, err := newAccounts(store).Handle(t.Context(), "a", differentDecision, key("k"))
-	if err == nil || !strings.Contains(err.Error(), "OnceAppender") {
-		t.Errorf("got %v, want an error that names OnceAppender", err)
 	}
 }
 

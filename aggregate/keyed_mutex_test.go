@@ -190,7 +190,7 @@ func TestKeyedMutexSurvivesCanceledWaiters(t *testing.T) {
 func TestLockQueuesTakesAllOrNone(t *testing.T) {
 	t.Parallel()
 	queues := newKeyedMutex[queueKey](time.Hour)
-	a, b := queueKey{"s", eventstore.NewStreamID("shelf", "a")}, queueKey{"s", eventstore.NewStreamID("shelf", "b")}
+	a, b := queueKey{nil, eventstore.NewStreamID("shelf", "a")}, queueKey{nil, eventstore.NewStreamID("shelf", "b")}
 	unlockB, _, err := lockQueues(t.Context(), queues, []queueKey{b})
 	if err != nil {
 		t.Fatal(err)

@@ -83,12 +83,6 @@ func TestLoadRejectsVersionGap(t *testing.T) {
 	}
 }
 
-// incomparableStore is a store that cannot be compared.
-type incomparableStore struct {
-	*stub
-	_ []int
-}
-
 type foreign struct{ N int }
 
 type pointerEvent struct{ N int }
@@ -116,7 +110,6 @@ func TestDefinePanicsOnInvalidArguments(t *testing.T) {
 		}, []string{"shelf.pointed", "pointer receiver"}},
 		{"one struct", func() { aggregate.Define("count", single, shelfCatalog) }, []string{"shelf.reserved", "aggregate_test.foreign"}},
 		{"no type", func() { aggregate.NewRepository[shelf, event](newStub(), nil) }, []string{"typ is nil"}},
-		{"incomparable store", func() { aggregate.NewRepository(incomparableStore{}, shelfType) }, []string{"aggregate_test.incomparableStore cannot be compared", "pointer"}},
 		{"no store", func() { aggregate.NewRepository(nil, shelfType) }, []string{"store is nil", `"shelf"`}},
 	} {
 		text := panicOf(test.define)

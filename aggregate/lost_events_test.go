@@ -62,10 +62,6 @@ func TestLostEventsAreFoundUnderOtherChoices(t *testing.T) {
 		cfg.Inline = livetest.InlineFunc(func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil })
 		testLostEvents(t, pool, livetest.Store(t, pool, cfg))
 	})
-	t.Run("wrapper", func(t *testing.T) {
-		s := newQuietShop(t)
-		testLostEvents(t, s.pool, struct{ *postgres.Store }{s.store})
-	})
 }
 
 func testLostEvents(t *testing.T, pool *pgxpool.Pool, store aggregate.Store) {

@@ -33,7 +33,7 @@ func (r *repository) in(w *Work, id string) memberRef {
 	if w.ended.Load() {
 		return memberRef{work: w, err: misuse("%s was requested after the unit of work ended: use a Work only inside the function passed to Transact", stream)}
 	}
-	if w.store != r.store { // NewRepository has checked that r.store is comparable
+	if w.store != r.store {
 		return memberRef{work: w, err: w.fail(misuse("%s belongs to another store: use one store for the whole unit of work", stream))}
 	}
 	if m, found := w.members[stream]; found {

@@ -45,13 +45,12 @@ func newPeriods(store *ability.Set, typ *definition, policy snapshot.Policy) *pe
 	return p
 }
 
-// forLoad returns the context for a read of the current state from store, which may then skip earlier periods. An
-// observing wrapper receives whole events, but only those of the current period.
-func (r *repository) forLoad(ctx context.Context, store any, abilities *ability.Set) context.Context {
+// forLoad returns the context for a read of the current state from store, which may then skip earlier periods.
+func (r *repository) forLoad(ctx context.Context, store any) context.Context {
 	if r.periods == nil {
 		return prefetch.ForFold(ctx, store)
 	}
-	return prefetch.FromPeriod(ctx, abilities.Store)
+	return prefetch.FromPeriod(ctx, store)
 }
 
 // loadPeriod returns the current state without using a snapshot.
@@ -59,7 +58,7 @@ func (r *repository) loadPeriod(ctx context.Context, stream eventstore.StreamID)
 	if err := stream.Validate(); err != nil {
 		return loaded{}, err
 	}
-	return r.foldPeriod(ctx, stream, r.store.ReadStream(r.forLoad(ctx, r.store, r.abilities), stream, eventstore.Range{}))
+	return r.foldPeriod(ctx, stream, r.store.ReadStream(r.forLoad(ctx, r.store), stream, eventstore.Range{}))
 }
 
 // foldPeriod folds events that begin with the stream's first event or with an opening event. If that opening event

@@ -64,8 +64,6 @@ func (r *repository) checkPosition(ctx context.Context, config loadConfig) error
 			"put the value into the message, or use a projection in the publisher's store")
 	case p.Ordinal() <= 0:
 		return invalid("is not the position of an event", "pass the Position of a stored event, or omit AtPosition for the current state")
-	case r.abilities.AwaitFinal == nil:
-		return nil
 	}
 	reached, err := r.abilities.AwaitFinal(ctx, p)
 	if err == nil && !reached {
@@ -87,7 +85,7 @@ func (r *repository) loadAtPosition(ctx context.Context, stream eventstore.Strea
 	}
 	generation, suspended := r.generations.begin(stream)
 	l := pastLoad{r: r, stream: stream, position: *config.position, erasures: erasures, generation: generation}
-	if config.replay || suspended || r.missesErasures() {
+	if config.replay || suspended {
 		return l.foldFrom(ctx, loaded{}, 0)
 	}
 	from := l.kept()
@@ -138,7 +136,7 @@ func (l pastLoad) keep(state loaded, from eventstore.Version) {
 	if r.warnOfType != nil {
 		r.warnOfType()
 	}
-	if r.past == nil || state.folded == 0 || r.missesErasures() {
+	if r.past == nil || state.folded == 0 {
 		return
 	}
 	state.erasures = l.erasures
@@ -221,7 +219,7 @@ func later(state, other loaded) loaded {
 // of the current state report unusable snapshots.
 func (l pastLoad) fromSnapshot(ctx context.Context) loaded {
 	s := l.r.snapshots
-	if s == nil || l.r.missesErasures() {
+	if s == nil {
 		return loaded{}
 	}
 	var before eventstore.Version
@@ -254,7 +252,7 @@ func (l pastLoad) fromPeriod(ctx context.Context) loaded {
 	if r.periods == nil {
 		return loaded{}
 	}
-	for e, err := range r.store.ReadStream(r.forLoad(ctx, r.store, r.abilities), l.stream, eventstore.Range{Limit: 1}) {
+	for e, err := range r.store.ReadStream(r.forLoad(ctx, r.store), l.stream, eventstore.Range{Limit: 1}) {
 		if err != nil || e.Position.After(l.position) || !r.periods.isProven(l.stream, e) || !hasType(r.typ.catalog, e.Type, r.typ.opening) {
 			break
 		}

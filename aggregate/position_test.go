@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -67,11 +68,10 @@ func atEachEvent(t *testing.T, store eventstore.AllReader) (options []aggregate.
 
 // meteredStore counts the events that are read.
 type meteredStore struct {
+	ability.Fake
 	*memory.Store
 	events int
 }
-
-func (s *meteredStore) ObservedStore() eventstore.StreamReader { return s.Store }
 
 func (s *meteredStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	events := s.Store.ReadStream(ctx, id, r)
@@ -187,7 +187,7 @@ func TestAtPositionRejectsInvalidOptions(t *testing.T) {
 
 func TestAtPositionKeepsNoStateBeyondAnErasure(t *testing.T) {
 	t.Parallel()
-	store := &erasingStore{Store: memory.New(memory.Config{})}
+	store := newErasingStore(0)
 	people := aggregate.NewRepository(store, store.people(), aggregate.WithCache(1<<20))
 	must[aggregate.Result[uint64]](t)(people.Handle(t.Context(), "a", func(uint64) ([]personNamed, error) { return []personNamed{{"a", "Ann"}}, nil }))
 	before := must[aggregate.Loaded[uint64]](t)(people.Load(t.Context(), "a", atOrdinal(1)))

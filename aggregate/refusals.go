@@ -37,10 +37,10 @@ func (d *definition) declareRefusals(set *refusals.Set, opts []HandleOption) {
 
 // appRefusals returns the declarations of the App that owns store, if any. used has those for the given streams.
 func appRefusals(store *ability.Set, streams []eventstore.OutcomeStream) (used, all []Refusal) {
-	if !store.App.IsOn() {
+	if store.App == nil {
 		return nil, nil
 	}
-	for _, d := range store.App.Value.Refusals().All() {
+	for _, d := range store.App.Refusals().All() {
 		all = append(all, Refusal{d.Code, d.Err})
 		if slices.ContainsFunc(streams, func(s eventstore.OutcomeStream) bool { return s.Stream.Category == d.Category }) {
 			used = append(used, Refusal{d.Code, d.Err})
@@ -62,7 +62,7 @@ func errorsOf(code string, declared ...[]Refusal) (found []error) {
 // declaredError returns the first error that is declared with the code of a stored refusal, or nil. If it may be the wrong
 // one, declaredError leaves the outcome to [command.identifyRefusal].
 func (k *commandKey) declaredError(outcome eventstore.Outcome) error {
-	used, all := appRefusals(k.abilities, outcome.Streams)
+	used, all := appRefusals(k.store.Abilities(), outcome.Streams)
 	candidates := errorsOf(outcome.Code, k.refusals, builtinRefusals, used)
 	if len(candidates) == 0 {
 		candidates = errorsOf(outcome.Code, all)
@@ -121,18 +121,17 @@ func (c *command) decideAgain(w *Work) error {
 // Transact, it returns [eventstore.ErrReusedKey]. It exists for package bus.
 //
 // Deprecated: It only connects Daybook's packages. Declare refusals with [Refuses].
-func StoreRefusal(ctx context.Context, store eventstore.OnceAppender, d refusals.Declaration) error {
+func StoreRefusal(ctx context.Context, store ability.Store, d refusals.Declaration) error {
 	option := keyFromContext(ctx)
 	if option == nil {
 		return misuse("StoreRefusal has no key: pass the result of ContextWithIdempotencyKey")
 	}
-	abilities := ability.Of(store)
-	tenant, err := abilities.Tenant(ctx)
+	tenant, err := store.Abilities().Tenant(ctx)
 	if err != nil {
 		return err
 	}
 	// Every operation also looks for its outcome under that of an expiry.
-	k, err := newCommandKey(ctx, abilities, tenant, option, expireOperation, nil)
+	k, err := newCommandKey(ctx, store, tenant, option, expireOperation, nil)
 	if err != nil {
 		return err
 	}

@@ -44,13 +44,13 @@ func (c *command) executeInRequest(ctx context.Context, request *httporigin.Requ
 // executeUnder executes the command under the keys of a request.
 func (c *command) executeUnder(ctx context.Context, request *httporigin.Request) (Receipt, error) {
 	option := cmp.Or(c.config.key, keyFromContext(ctx))
-	place := httporigin.Place{Store: c.abilities.Keys.Value, Scope: cmp.Or(request.Scope, ScopeOf(eventstore.MetadataFrom(ctx)))}
+	place := httporigin.Place{Store: c.store, Scope: cmp.Or(request.Scope, ScopeOf(eventstore.MetadataFrom(ctx)))}
 	switch {
 	case option != nil && request.Keys.IsNamed(option.key):
 		return c.executeNamed(ctx, request.Keys, *option)
 	case option != nil, !request.Keys.HasKey():
-	case joined.Active(ctx) && c.abilities.Keys.IsOn():
-		if err := request.Keys.Guard(ctx, httporigin.Series{Store: c.epoch()}, place); err != nil {
+	case joined.Active(ctx):
+		if err := request.Keys.Guard(ctx, httporigin.Series{Store: c.store.Epoch()}, place); err != nil {
 			return Receipt{}, fmt.Errorf("aggregate: %s: %w", c.operation, err)
 		}
 	default:
@@ -68,7 +68,7 @@ func (c *command) executeUnder(ctx context.Context, request *httporigin.Request)
 
 // executeNamed executes a command whose key is from commandhttp.KeyFor.
 func (c *command) executeNamed(ctx context.Context, keys *httporigin.Keys, option IdempotencyOption) (receipt Receipt, err error) {
-	place := httporigin.Place{Store: c.abilities.Keys.Value, Scope: ScopeOf(eventstore.MetadataFrom(ctx))}
+	place := httporigin.Place{Store: c.store, Scope: ScopeOf(eventstore.MetadataFrom(ctx))}
 	if option.scope != nil {
 		place.Scope = *option.scope
 	}

@@ -54,7 +54,7 @@ func (c *command) executeInAttempt(ctx context.Context, attempt *keydetail.Attem
 		Series: series, Operation: c.name,
 		Try:      func(key string) keydetail.Verdict { return try(key, false) },
 		TryEmpty: func(key string) keydetail.Verdict { return try(key, true) },
-		IsUsed:   keydetail.UsedIn(ctx, c.abilities.Keys.Value, tenancy.Scope(c.tenant, keydetail.AttemptScope)),
+		IsUsed:   keydetail.UsedIn(ctx, c.store, tenancy.Scope(c.tenant, keydetail.AttemptScope)),
 	}
 	if err := attempt.Write(ctx, write); err != nil {
 		return Receipt{}, fmt.Errorf("aggregate: %w", err)

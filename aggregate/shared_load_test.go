@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -89,7 +88,7 @@ func TestErasureReachesUnexportedAndOversizedStates(t *testing.T) {
 	t.Parallel()
 	type person struct{ foldedAt []uint64 }
 	for _, cacheBytes := range []int{100, 1 << 20} {
-		store := &erasingStore{Store: memory.New(memory.Config{})}
+		store := newErasingStore(0)
 		typ := aggregate.Define("person", func(person, personNamed) person { return person{[]uint64{store.erasures}} }, store.people().Catalog())
 		people := aggregate.NewRepository(store, typ, aggregate.WithCache(cacheBytes))
 		_, err := people.Handle(t.Context(), "1", func(person) ([]personNamed, error) { return []personNamed{{"1", "Ann"}}, nil })

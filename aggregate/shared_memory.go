@@ -64,7 +64,7 @@ func (r *repository) findInMemory(w *Work, stream eventstore.StreamID) (state lo
 	cached, isCached := r.cache.get(stream)
 	earlier := from.earlier[stream]
 	contested := from.chains.Contested(stream)
-	guess := contested && !slices.Contains(from.queued, queueKey{r.abilities.Store, stream}) // the other process has its turn first
+	guess := contested && !slices.Contains(from.queued, queueKey{r.store, stream}) // the other process has its turn first
 
 	switch {
 	case tip != nil && !from.confirming:

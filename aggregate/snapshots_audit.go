@@ -47,12 +47,12 @@ type auditedSnapshot struct {
 
 // newBuilds trusts every build if the program declares its changes with a revision, or if the store names no build. It
 // includes the name of evolve in the build, so that tests can run two releases in one executable.
-func newBuilds(app ability.Optional[ability.App], evolve any, revision int) *builds {
+func newBuilds(app *ability.App, evolve any, revision int) *builds {
 	b := new(builds)
 	b.audited, _ = lru.New[eventstore.StreamID, auditedSnapshot](maxAudited) // the size is valid
-	if app.IsOn() && revision == 0 {
+	if app != nil && revision == 0 {
 		function := runtime.FuncForPC(reflect.ValueOf(evolve).Pointer()).Name()
-		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(app.Value.Build()+function)))
+		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(app.Build()+function)))
 	}
 	return b
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
@@ -23,7 +24,7 @@ func WithoutLanes() Option {
 }
 
 type queueKey struct {
-	store  any
+	store  ability.Store
 	stream eventstore.StreamID
 }
 

@@ -11,7 +11,9 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
-// Store is the part of an event store that this package needs. The PostgreSQL and in-memory stores implement it.
+// Store is one of Daybook's event stores: App.Store(), the result of App.Open, or a memory store. [NewRepository] panics
+// for any other value, also for a wrapper that embeds one of these, and [Transact] returns [ErrMisuse]. To observe a store,
+// set the App's Config.Observer or Config.Telemetry.
 type Store interface {
 	eventstore.Appender
 	eventstore.StreamReader
@@ -108,7 +110,11 @@ type Receipt struct {
 // function that Daybook retries, such as a saga's call or a scheduled job, a command without a key gets one. To
 // recognize it in a later attempt, Transact and Handle also decide on the states that the earlier attempt saw.
 func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...HandleOption) (Receipt, error) {
-	c := command{store: store, run: func(w *Work) error { return w.refusal(run(w)) }}
+	own, err := ability.Own(store)
+	if err != nil {
+		return Receipt{}, misuse("transact: %v", err)
+	}
+	c := command{store: own, run: func(w *Work) error { return w.refusal(run(w)) }}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
 	}
@@ -123,7 +129,7 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 
 // transact executes a command that has its store, its function and its options.
 func (c *command) transact(ctx context.Context) (_ Receipt, err error) {
-	c.abilities = ability.Of(c.store)
+	c.abilities = c.store.Abilities()
 	c.operation = "transact"
 	c.name = "transact"
 	if c.tenant, err = c.abilities.Tenant(ctx); err != nil {

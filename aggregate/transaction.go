@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
@@ -32,7 +33,11 @@ const (
 //
 // Deprecated: It only connects Daybook's packages. Use daybook.Transaction.
 func NewTransaction(store Store, result reflect.Type, set *refusals.Set, opts []HandleOption) (stage.Transaction[*Work], error) {
-	t := &transaction{store: store}
+	own, err := ability.Own(store)
+	if err != nil {
+		return nil, err
+	}
+	t := &transaction{store: own}
 	for _, opt := range opts {
 		if opt == nil {
 			return nil, errors.New("an option is nil: remove it")
@@ -56,7 +61,7 @@ func NewTransaction(store Store, result reflect.Type, set *refusals.Set, opts []
 }
 
 type transaction struct {
-	store  Store
+	store  ability.Store
 	config handleConfig
 	result *returnsOption // nil without a result
 }

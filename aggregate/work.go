@@ -18,7 +18,7 @@ import (
 // passed to Transact returns, and any later use fails with [ErrMisuse].
 type Work struct {
 	ctx       context.Context // the context of the Transact call, which the Work never outlives
-	store     Store
+	store     ability.Store
 	abilities *ability.Set
 	observer  eventstore.Observer // may be nil
 	tenant    string              // empty in a store without tenants
@@ -96,7 +96,7 @@ func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamI
 		}
 	}
 	for _, c := range w.conditions { // no category has a space
-		queues = append(queues, queueKey{w.abilities.Store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}.InTenant(w.tenant)})
+		queues = append(queues, queueKey{w.store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}.InTenant(w.tenant)})
 	}
 	// A global lock order prevents deadlocks between commands that share several queues.
 	slices.SortFunc(queues, func(a, b queueKey) int {

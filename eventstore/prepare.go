@@ -26,8 +26,8 @@ const (
 	maxHeaderBytes = 1 << 20
 )
 
-// Prepare validates an append, and completes its events with IDs, defaults and the context's metadata. It is for store
-// implementations, so that all of them accept the same input.
+// Prepare validates an append, and completes its events with IDs, defaults and the context's metadata. It rejects events with
+// personal fields or tags, and writes that close a stream.
 //
 // Prepare does not modify writes, and the prepared events share only their Data with it. ownIDs reports whether the
 // caller set the ID of every event, which makes the append safe to retry. Invalid input returns an [*InvalidError] that

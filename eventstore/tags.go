@@ -81,12 +81,12 @@ func withRule[E any, V ~string | ~[]string](name string, kind tagging.Kind, valu
 }
 
 // Owner returns the stream that holds a value, and whether there is one. It sees every committed append. store is the
-// store of an App, one of package postgres or memory, or an [ObservingStore] of these.
+// store of an App, or a memory store.
 //
 // While the key is being added to an existing log, Owner returns [ErrTagsNotReady]. It also fails if events from before
 // the key gave the value to several streams.
 func (k UniqueKey) Owner(ctx context.Context, store StreamReader, value string) (_ StreamID, found bool, _ error) {
-	index, ok := keyIndexOf(store)
+	index, ok := store.(tagging.KeyIndex)
 	if !ok {
 		return StreamID{}, false, &InvalidError{Field: "store", Value: fmt.Sprintf("%T", store), Reason: "has no unique keys", Remedy: "pass App.Store()"}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
@@ -244,7 +243,7 @@ func (c *Command) deriveID(ctx context.Context) {
 	}
 	tenant := c.Metadata.Tenant
 	if store := s.bus.outcomes; store != nil && tenant != "" {
-		if served, err := ability.Of(store).Tenant(ctx); err == nil && served == "" { // the store has no tenants
+		if served, err := store.Abilities().Tenant(ctx); err == nil && served == "" { // the store has no tenants
 			tenant = ""
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 var errStale = errors.New("the quote has expired")
@@ -34,7 +35,8 @@ func (c quoted) Decide(s till) ([]event, error) { return payOut{Cents: c.Cents}.
 
 // lookupStore counts the lookups of keys, and can fail them.
 type lookupStore struct {
-	eventstore.OnceAppender
+	ability.Fake
+	*memory.Store
 	lookups atomic.Int32
 	err     error
 }
@@ -44,14 +46,14 @@ func (s *lookupStore) FirstOutcome(ctx context.Context, claim eventstore.Claim) 
 	if s.err != nil {
 		return eventstore.Outcome{}, false, s.err
 	}
-	return s.OnceAppender.FirstOutcome(ctx, claim)
+	return s.Store.FirstOutcome(ctx, claim)
 }
 
 // quoting returns a bus whose till "1" has 100 cents. between follows Validate.
 func quoting(t *testing.T, between ...bus.Middleware) (*fixture, *lookupStore) {
 	keys := new(lookupStore)
 	f := newFixture(t, bus.Config{}, func(store *memory.Store) []bus.Middleware {
-		keys.OnceAppender = store
+		keys.Store = store
 		return append(append([]bus.Middleware{bus.Validate()}, between...), bus.Idempotent(keys))
 	})
 	if _, err := f.Send(t.Context(), payIn{"1", 100}); err != nil {

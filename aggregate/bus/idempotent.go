@@ -25,7 +25,7 @@ type IdempotentOption func(*idempotent)
 func TellIfRunning() IdempotentOption { return func(i *idempotent) { i.failIfRunning = true } }
 
 type idempotent struct {
-	store         eventstore.OnceAppender
+	store         ability.Store
 	failIfRunning bool
 }
 
@@ -56,7 +56,11 @@ type idempotent struct {
 // as [Authorize] or [Admit], the command fails with that middleware's error and nothing is stored.
 func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middleware {
 	requireArg(store != nil, "idempotent", "the store is nil: pass the one that the handlers' repositories use")
-	i := idempotent{store: store}
+	own, err := ability.Own(store)
+	if err != nil {
+		panic("bus: idempotent: " + err.Error())
+	}
+	i := idempotent{store: own}
 	for _, opt := range opts {
 		opt(&i)
 	}
@@ -66,7 +70,7 @@ func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middlew
 }
 
 // storeOf returns the store of the middleware that [Idempotent] has returned.
-func storeOf(keying Middleware) eventstore.OnceAppender {
+func storeOf(keying Middleware) ability.Store {
 	state := &dispatchState{route: &route{withoutKey: true}, base: context.Background()}
 	_, _ = keying(func(context.Context, *Command) (Reply, error) { return Reply{}, nil })(state.base, &Command{state: state})
 	return state.outcomes
@@ -134,7 +138,7 @@ func (i *idempotent) checkTenant(ctx context.Context, c *Command) error {
 	if sender == "" || sender == c.Metadata.Tenant {
 		return nil
 	}
-	if tenant, err := ability.Of(i.store).Tenant(ctx); tenant == "" || err != nil {
+	if tenant, err := i.store.Abilities().Tenant(ctx); tenant == "" || err != nil {
 		return err
 	}
 	return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: tenancy.Mismatch(c.Metadata.Tenant, sender)}

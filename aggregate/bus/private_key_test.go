@@ -10,10 +10,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // lossyStore counts the uses of idempotency keys, and reports its first appends as unconfirmed.
 type lossyStore struct {
+	ability.Fake
 	*memory.Store
 	keyCalls    int
 	unconfirmed int

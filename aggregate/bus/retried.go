@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
@@ -44,7 +43,7 @@ func (b *Bus) sendInAttempt(ctx context.Context, attempt *keydetail.Attempt, com
 	compares := b.outcomes != nil && !replay.Active(ctx)
 	var tenant string
 	if compares {
-		if tenant, err = ability.Of(b.outcomes).Tenant(withTenant); err != nil {
+		if tenant, err = b.outcomes.Abilities().Tenant(withTenant); err != nil {
 			return Reply{}, err
 		}
 	}

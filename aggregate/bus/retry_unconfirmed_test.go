@@ -10,10 +10,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // crashingStore goes down during its first commit, which it stores. All later uses of a key fail.
 type crashingStore struct {
+	ability.Fake
 	*memory.Store
 	down bool
 }

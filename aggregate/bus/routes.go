@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"sync/atomic"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
@@ -38,7 +38,7 @@ func (b *Bus) Undeclared() map[reflect.Type]string {
 }
 
 // Outcomes returns the store that has the outcomes of the bus's commands, or nil if the bus lacks [Idempotent].
-func (b *Bus) Outcomes() eventstore.OnceAppender { return b.outcomes }
+func (b *Bus) Outcomes() ability.Store { return b.outcomes }
 
 // HandleCall registers the function of a saga.Call under a wire name. Its commands hold a value of the chain's Go type,
 // and have no idempotency key in the store. The only options that apply are [WithLimit] and [Receiver].

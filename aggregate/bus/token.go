@@ -6,7 +6,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
@@ -38,7 +37,7 @@ func (s *dispatchState) epochOfReply(returned eventstore.Token, parts []covered.
 		return app.Epoch()
 	}
 	if s.outcomes != nil {
-		if epoch, _ := ability.Of(s.outcomes).History(); epoch != uuid.Nil {
+		if epoch := s.outcomes.Epoch(); epoch != uuid.Nil {
 			return epoch
 		}
 	}

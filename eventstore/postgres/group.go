@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -38,7 +37,7 @@ var streamSeed = maphash.MakeSeed()
 
 // newGroupQueue returns nil if appends cannot share transactions.
 func (s *Store) newGroupQueue() *groupQueue {
-	if !s.abilities.Chains.IsOn() {
+	if len(s.abilities.Unshared) > 0 {
 		return nil
 	}
 	return &groupQueue{
@@ -87,7 +86,7 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 	}
 	link.Fate.Settle(false)
 	switch {
-	case link.Independent, p.inline.Handlers && len(link.After)+len(link.Last) == 0: // no state needs the check of a group
+	case link.Independent, p.inline.Handlers && len(link.After) == 0 && !link.Unread: // no state needs the check of a group
 		p.link = nil
 		return direct()
 	case ctx.Err() != nil:
@@ -202,11 +201,7 @@ func groupOf(plans []*plan) *appendsql.Group {
 	g.Reserve(events)
 	for _, p := range plans {
 		for i, w := range p.writes {
-			last := uuid.UUID(appendsql.Followed(w).Bytes)
-			if last == uuid.Nil && p.link != nil {
-				last = p.link.Last[w.Stream]
-			}
-			g.AddWrite(w, last, p.at, p.states[i].partition, p.states[i].partitionKey)
+			g.AddWrite(w, w.Follows.ID, p.at, p.states[i].partition, p.states[i].partitionKey)
 		}
 		if o := p.once; o != nil {
 			g.AddOutcome(o.claim, o.lock, o.request, o.outcome)

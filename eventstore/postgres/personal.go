@@ -53,18 +53,9 @@ func (s *Store) seal(ctx context.Context, q pgsql.DB, payloads ...personal.Paylo
 	return nil
 }
 
-// Erasures returns the number of forgotten data subjects whose keys this process has dropped. Repositories use it to
-// invalidate caches and snapshots. It needs the store's keys to be open; see package privacy.
-func (s *Store) Erasures(ctx context.Context) (uint64, error) {
-	erasures, err := s.ErasuresByTenant(ctx)
-	return erasures.Total, err
-}
-
-// ErasuresByTenant is [Store.Erasures] with a count for each tenant. Repositories prefer it. A type that wraps the store
-// should embed it, or an erasure invalidates the caches and snapshots of all tenants.
-//
-// Deprecated: It only connects Daybook's packages. Use [Store.Erasures].
-func (s *Store) ErasuresByTenant(ctx context.Context) (personal.Erasures, error) {
+// erasures counts the forgotten data subjects whose keys this process has dropped. Repositories use the counts to invalidate
+// caches and snapshots. It needs the store's keys to be open; see package privacy.
+func (s *Store) erasures(ctx context.Context) (personal.Erasures, error) {
 	keys, err := s.keyring.Find(ctx, s.pool, s.cfg.Schema)
 	if err != nil {
 		return personal.Erasures{}, err

@@ -112,8 +112,6 @@ func TestFoldReadsAgreeInEveryQueryMode(t *testing.T) {
 		livetest.Check(t, err)
 		wantRecorded(t, mode.String()+" without a snapshot", rest, want)
 	}
-	wrapper := &struct{ *postgres.Store }{writer}
-	wantRecorded(t, "behind a wrapper", readForFold(ctx, wrapper, id, eventstore.Range{Limit: len(all)}), all)
 }
 
 func TestFoldFreesItsConnection(t *testing.T) {

@@ -29,7 +29,8 @@ func (o *Outbox) Staging() staging.Store {
 type stagingStore struct{ store *Store }
 
 func (s stagingStore) Accepts(store any) bool {
-	return ability.Of(store).ChainTable() == s.store.chains
+	own, err := ability.Own(store)
+	return err == nil && own.Abilities().ChainTable() == s.store.chains
 }
 
 func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, rounds [][][]eventstore.Write) func() staging.Results {

@@ -61,10 +61,8 @@ func (s *Store) tellTime(q tagging.Query) {
 	}
 }
 
-// TaggedHead returns the position up to which the events of a tag can be cached.
-//
-// Deprecated: It only connects Daybook's packages. Use aggregate.Boundary.
-func (s *Store) TaggedHead(ctx context.Context, tag string) (tagging.Head, error) {
+// taggedHead returns the position up to which the events of a tag can be cached.
+func (s *Store) taggedHead(ctx context.Context, tag string) (tagging.Head, error) {
 	tenant, err := s.Tenant(ctx)
 	if err != nil {
 		return tagging.Head{}, err

@@ -17,8 +17,7 @@ import (
 )
 
 // Tenant returns the tenant of ctx. It fails if that tenant is missing, unknown, suspended or moved. A store without
-// tenants returns "". Repositories call it, so a type that wraps the store must forward it, or be an
-// [eventstore.ObservingStore].
+// tenants returns "".
 func (s *Store) Tenant(ctx context.Context) (string, error) {
 	if !s.hasTenants {
 		return "", nil
@@ -115,7 +114,7 @@ func (s *Store) checkStream(ctx context.Context, stream eventstore.StreamID) err
 	case !named || owner != tenant:
 		return &eventstore.InvalidError{
 			Field: "stream", Value: stream.String(), Reason: fmt.Sprintf("is not a stream of tenant %q", tenant),
-			Remedy: "pass the stored ID, which StreamID.InTenant returns; a type that wraps the store must forward its method Tenant, or be an eventstore.ObservingStore",
+			Remedy: "pass the stored ID, which StreamID.InTenant returns",
 		}
 	}
 	_, err := s.admit(ctx, owner)

@@ -2,7 +2,7 @@
 //
 // Package aggregate imports these packages, so they never reach it or pgx.
 //
-//   - ability: what a store can do, and why not; the speed-ups that are off.
+//   - ability: which stores are Daybook's own, and what each can do; the speed-ups that are off.
 //   - conduct: what a bus middleware promises, which decides on private keys and local steps.
 //   - validation: calling a command's Validate, and the error of an invalid command that is no duplicate.
 //   - refusals: the errors that the aggregates and commands of a bus declare, and what a handler may have done before a

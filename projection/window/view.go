@@ -167,9 +167,13 @@ func (v *View[S]) appendControl(ctx context.Context, store eventstore.Appender, 
 	if v.err != nil {
 		return eventstore.Token{}, v.err
 	}
+	own, err := ability.Own(store)
+	if err != nil {
+		return eventstore.Token{}, fmt.Errorf("window: append a control event for %q: %w", v.spec.Name, err)
+	}
 	var result eventstore.AppendResult
 	write := controlWrite(v.spec.Name, flush, to)
-	tenant, err := ability.Of(store).Tenant(ctx)
+	tenant, err := own.Abilities().Tenant(ctx)
 	if write.Stream = write.Stream.InTenant(tenant); err == nil {
 		result, err = store.Append(ctx, write)
 	}

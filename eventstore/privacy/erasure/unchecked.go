@@ -67,8 +67,8 @@ func untracedFinding(kind registry.Kind, ref registry.Ref, deletion string) find
 	f.Suspicion = true
 	if kind == registry.Projection {
 		f.Cause = fmt.Sprintf("projection %s may hold data of a deleted %s, because its handlers read in a unit of work, "+
-			"load through a wrapper that may keep events, or can run under a role that may not record their reads", ref, deletion)
-		f.Remedy = "delete any such data there, then accept this finding; read with Repository.Load on App.Store(), and give every role the rights of `daybook grants`"
+			"or can run under a role that may not record their reads", ref, deletion)
+		f.Remedy = "delete any such data there, then accept this finding; read with Repository.Load, and give every role the rights of `daybook grants`"
 	}
 	return f
 }

@@ -39,7 +39,6 @@ type program struct {
 	unrelatedView   bool // an inline view folds events that never occur
 	inlineHandler   bool // an inline handler copies each deposit
 	poolHook        bool
-	wrappedStore    bool // the accounts have an undeclared wrapper
 	keys            bool // every command has an idempotency key
 	routed          bool // transfers are sent behind the middleware of commandhttp
 	receivers       bool // of transfers
@@ -226,15 +225,8 @@ func registerAccounts[S any](b *bank, typ *aggregate.Type[S, event], accountOf f
 		ofDeposits = append(ofDeposits, aggregate.Returns(func(_ string, _ []event, s S) account { return accountOf(s) }))
 	}
 	store := b.app.Store()
-	var accounts *aggregate.Repository[S, event]
-	if b.wrappedStore {
-		store = &wrapper{store, b.app}
-		accounts = aggregate.NewRepository(store, typ, options...)
-		bus.HandleAddressed(b.app.Bus(), bus.TypeOf[deposit]("account.deposit"), accounts, credit, ofDeposits...)
-	} else {
-		accounts = daybook.Aggregate(b.app, typ, options...)
-		daybook.Command(b.app, "account.deposit", accounts, credit, ofDeposits...)
-	}
+	accounts := daybook.Aggregate(b.app, typ, options...)
+	daybook.Command(b.app, "account.deposit", accounts, credit, ofDeposits...)
 	var ofTransfers []bus.TypeOption
 	if b.receivers {
 		ofTransfers = append(ofTransfers, bus.Receiver(func(payer string, _ transfer) string { return payer }))
@@ -393,26 +385,4 @@ func (b *bank) payslips() projection.Definition {
 			return nil
 		})},
 	}
-}
-
-// wrapper does not declare that it only observes. It forwards what tenants and personal fields need.
-type wrapper struct {
-	daybook.Store
-	app *daybook.App
-}
-
-func (w *wrapper) Tenant(ctx context.Context) (string, error) {
-	store, err := w.app.Open(ctx)
-	if err != nil {
-		return "", err
-	}
-	return store.Tenant(ctx)
-}
-
-func (w *wrapper) Erasures(ctx context.Context) (uint64, error) {
-	store, err := w.app.Open(ctx)
-	if err != nil {
-		return 0, err
-	}
-	return store.Erasures(ctx)
 }

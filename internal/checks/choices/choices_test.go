@@ -61,9 +61,6 @@ var choices = []choice{
 		p.poolHook = true
 		p.Store.PoolHookIgnoresCaller = true
 	}},
-	{name: "wrapped store", apply: func(p *program) { p.wrappedStore = true },
-		off: speedups{ability.Cache, ability.SharedCommits, ability.LocalSteps}, cause: "wrapped"},
-	{name: "declared wrapped store", apply: func(p *program) { p.ObserveStore = observe }},
 	{name: "tenants", apply: func(p *program) { p.Tenants = true }},
 	{name: "keys", apply: func(p *program) { p.keys = true }},
 	{name: "own router", apply: func(p *program) { p.routed = true }},
@@ -92,8 +89,6 @@ var choices = []choice{
 func passOn(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) { return next(ctx, c) }
 }
-
-func observe(store daybook.Store) daybook.Store { return struct{ daybook.Store }{store} }
 
 const (
 	// maxRounds limits the search for a round within the limits.

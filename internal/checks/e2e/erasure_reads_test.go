@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -30,49 +29,6 @@ import (
 
 type storedEvents = iter.Seq2[eventstore.RecordedEvent, error]
 
-// detachedStore passes no value of the caller's context to the store behind it.
-type detachedStore struct{ inner daybook.Store }
-
-func (s detachedStore) Append(_ context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
-	return s.inner.Append(context.Background(), writes...)
-}
-
-func (s detachedStore) ReadStream(_ context.Context, stream eventstore.StreamID, r eventstore.Range) storedEvents {
-	return s.inner.ReadStream(context.Background(), stream, r)
-}
-
-// rememberingStore answers a read of a stream that it has read before from its memory.
-type rememberingStore struct {
-	daybook.Store
-	streams *sync.Map // eventstore.StreamID to []eventstore.RecordedEvent
-}
-
-func (s rememberingStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) storedEvents {
-	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		kept, known := s.streams.Load(stream)
-		events, _ := kept.([]eventstore.RecordedEvent)
-		if !known {
-			for e, err := range s.Store.ReadStream(ctx, stream, r) {
-				if err != nil {
-					yield(e, err)
-					return
-				}
-				events = append(events, e)
-			}
-			s.streams.Store(stream, events)
-		}
-		for _, e := range events {
-			if !yield(e, nil) {
-				return
-			}
-		}
-	}
-}
-
-type onlookingStore struct{ daybook.Store }
-
-func (s onlookingStore) ObservedStore() eventstore.StreamReader { return s.Store }
-
 // emailLookup returns the address on a card, from within a handler.
 type emailLookup func(ctx context.Context, tx pgx.Tx, card string) (string, error)
 
@@ -91,9 +47,9 @@ func copyingLog(name string, declareTables bool, lookUp emailLookup) projection.
 	return p
 }
 
-func loadThrough(store func(pgx.Tx) aggregate.Store) emailLookup {
-	return func(ctx context.Context, tx pgx.Tx, card string) (string, error) {
-		loaded, err := aggregate.NewRepository(store(tx), cardType).Load(ctx, card)
+func loadThrough(store func() aggregate.Store) emailLookup {
+	return func(ctx context.Context, _ pgx.Tx, card string) (string, error) {
+		loaded, err := aggregate.NewRepository(store(), cardType).Load(ctx, card)
 		return loaded.State.Email, err
 	}
 }
@@ -157,13 +113,10 @@ func TestErasuresReachWhatHandlersReadThroughAnyStore(t *testing.T) {
 	var opened *postgres.Store
 	var copies string
 	for name, lookUp := range map[string]emailLookup{
-		"own":      loadThrough(func(pgx.Tx) aggregate.Store { return app.Store() }),
-		"opened":   loadThrough(func(pgx.Tx) aggregate.Store { return opened }),
-		"embedded": loadThrough(func(pgx.Tx) aggregate.Store { return struct{ daybook.Store }{app.Store()} }),
-		"detached": loadThrough(func(pgx.Tx) aggregate.Store { return detachedStore{app.Store()} }),
-		"observed": loadThrough(func(pgx.Tx) aggregate.Store { return onlookingStore{app.Store()} }),
+		"own":    loadThrough(func() aggregate.Store { return app.Store() }),
+		"opened": loadThrough(func() aggregate.Store { return opened }),
 		"in_tx": func(ctx context.Context, tx pgx.Tx, card string) (string, error) {
-			return loadThrough(func(pgx.Tx) aggregate.Store { return app.Store() })(app.WithTx(tx).Context(ctx), tx, card)
+			return loadThrough(func() aggregate.Store { return app.Store() })(app.WithTx(tx).Context(ctx), tx, card)
 		},
 		"read_stream": readThrough(func(ctx context.Context, _ pgx.Tx, card eventstore.StreamID) (storedEvents, error) {
 			return app.Store().ReadStream(ctx, card, eventstore.Range{}), nil
@@ -204,7 +157,7 @@ func TestErasuresReachWhatHandlersReadThroughAnyStore(t *testing.T) {
 
 	status, err := app.DeleteStream(ctx, cardType.Stream("of-ann"), "support", "test")
 	livetest.Check(t, err)
-	wantFindings(t, status.Findings(), "deletion-unchecked:detached") // a guess: its reads look like those from a memory
+	wantFindings(t, status.Findings(), "")
 	fx.wantEmailIn(fx.dumpTables(), "ann", "")
 
 	wantFindings(t, fx.forget(app, "bob").Findings(), "")
@@ -251,7 +204,7 @@ func TestErasuresNameTheReadersThatNoRebuildCleans(t *testing.T) {
 	ctx := fx.longContext()
 	app := withCards(fx.newBareApp(false))
 	daybook.Command(app.App, "visit.record", daybook.Aggregate(app.App, visitType), func(v Visited, _ int) ([]Visited, error) { return []Visited{v}, nil })
-	load := loadThrough(func(pgx.Tx) aggregate.Store { return app.Store() })
+	load := loadThrough(func() aggregate.Store { return app.Store() })
 	inline := copyingLog("inline", true, load)
 	inline.Inline = true
 	inline.Segments = 0
@@ -285,8 +238,6 @@ func TestErasuresNameTheReadersThatNoRebuildCleans(t *testing.T) {
 			},
 		})
 	}
-	memory := rememberingStore{app.Store(), new(sync.Map)}
-	app.Project(copyingLog("remembering", true, loadThrough(func(pgx.Tx) aggregate.Store { return memory })))
 	livetest.Exec(t, fx.pool, "CREATE TABLE fired (email text)")
 	app.Project(inline, copyingLog("undeclared", false, load), transacting, sender, hourly("firing", load),
 		hourly("counting", func(context.Context, pgx.Tx, string) (string, error) { return "", nil }))
@@ -306,9 +257,9 @@ func TestErasuresNameTheReadersThatNoRebuildCleans(t *testing.T) {
 	livetest.Check(t, app.WaitIdle(ctx))
 
 	status, err := app.DeleteStream(ctx, cardType.Stream("of-ann"), "support", "test")
-	fx.wantEmailIn(fx.dumpTables(), "ann", "fired.email inline.email remembering.email transacting.email undeclared.email")
+	fx.wantEmailIn(fx.dumpTables(), "ann", "fired.email inline.email transacting.email undeclared.email")
 	wantFindings(t, status.Findings(),
-		"deletion-unchecked:firing deletion-unchecked:inline deletion-unchecked:remembering deletion-unchecked:transacting deletion-unchecked:undeclared")
+		"deletion-unchecked:firing deletion-unchecked:inline deletion-unchecked:transacting deletion-unchecked:undeclared")
 	if !errors.Is(err, daybook.ErrFinding) || strings.Count(err.Error(), "deletion-unchecked:") != 2 {
 		t.Errorf("got %v, want ErrFinding only for the two projections that were seen to load a card", err)
 	}

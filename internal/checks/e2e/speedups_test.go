@@ -14,10 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -251,23 +249,4 @@ func TestStatusHasTheSpeedupsOfLiveProcesses(t *testing.T) {
 			wantOff(nil)
 		})
 	}
-}
-
-func TestWrapperLosesOnlyTheSpeedupsThatTheProgramCouldUse(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	pool := pgtest.New(t)
-	var withoutApp, withoutSagas livetest.LogBuffer
-	store := livetest.Store(t, pool, postgres.Config{Logger: withoutApp.Logger()})
-	aggregate.NewRepository(store, apptest.OrderType)
-	wantSpeedupLines(t, &withoutApp, nil)
-	aggregate.NewRepository(struct{ eventstore.Store }{store}, apptest.OrderType)
-	wantSpeedupLines(t, &withoutApp, map[ability.Speedup]string{ability.SharedCommits: "wrapped"})
-
-	app := daybook.New(pool, daybook.Config{Logger: withoutSagas.Logger()})
-	t.Cleanup(app.Close)
-	aggregate.NewRepository(struct{ daybook.Store }{app.Store()}, apptest.OrderType)
-	_, err := app.Open(t.Context())
-	livetest.Check(t, err)
-	wantSpeedupLines(t, &withoutSagas, map[ability.Speedup]string{ability.Cache: "wrapped", ability.SharedCommits: "wrapped"})
 }

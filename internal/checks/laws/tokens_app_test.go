@@ -60,13 +60,6 @@ type tokenHold struct {
 	released chan struct{}
 }
 
-// tokenWrapper hides the App's store from a repository.
-type tokenWrapper struct{ daybook.Store }
-
-func (w *tokenWrapper) Tenant(ctx context.Context) (string, error) {
-	return eventstore.MetadataFrom(ctx).Tenant, nil
-}
-
 // tokenApp interprets the scripts of all programs.
 type tokenApp struct {
 	*daybook.App
@@ -74,7 +67,6 @@ type tokenApp struct {
 	api     *commandhttp.API
 	router  http.Handler
 	items   map[string]*tokenRepository
-	wrapped *tokenRepository
 	views   map[string]projection.View[string, tokenCount]
 	hold    atomic.Pointer[tokenHold]
 	mirrors map[string]*tokenMirror // by view
@@ -95,9 +87,7 @@ func tokenNewApp(pool *pgxpool.Pool, cfg daybook.Config) *tokenApp {
 		"cached":  daybook.Aggregate(a.App, define("cached")),
 		"snapped": daybook.Aggregate(a.App, define("snapped"), aggregate.WithCache(0), a.Snapshots(snapshot.Every(1))),
 		"keyed":   daybook.Aggregate(a.App, define("keyed", aggregate.PartitionedBy(func(id string) string { return "key of " + id }))),
-		"wrapped": daybook.Aggregate(a.App, define("wrapped")),
 	}
-	a.wrapped = aggregate.NewRepository(&tokenWrapper{a.Store()}, define("wrapped"))
 	daybook.Command(a.App, "decided", a.items["cached"], func(c tokenDecided, state tokenCount) ([]tokenAdded, error) { return c.Steps[0].decide(state) })
 	daybook.Handle(a.App, "keyed", func(ctx context.Context, _ string, c tokenKeyed) (bus.Reply, error) {
 		return a.run(ctx, tokenScript(c))
@@ -196,9 +186,6 @@ func (a *tokenApp) run(ctx context.Context, script tokenScript) (reply bus.Reply
 
 func (a *tokenApp) step(ctx context.Context, n int, s tokenStep) (none eventstore.Token, err error) {
 	items := a.items[s.Item.Category]
-	if s.Item.Category == "wrapped" {
-		items = a.wrapped
-	}
 	switch s.Action {
 	case tokenAdd, tokenEnsure:
 		result, err := items.Handle(ctx, s.Item.id(), s.decide)

@@ -94,7 +94,7 @@ type tokenFamily struct {
 func (f tokenFamily) draw(t *rapid.T, group string) tokenProgram {
 	items := []tokenItem{{"cached", group, "a"}, {"cached", group, "b"}, {"cached", group, "c"}}
 	decided := rapid.SampledFrom(items)
-	item := rapid.SampledFrom(slices.Concat(items, []tokenItem{{"snapped", group, "d"}, {"keyed", group, "e"}, {"wrapped", group, "f"}}))
+	item := rapid.SampledFrom(slices.Concat(items, []tokenItem{{"snapped", group, "d"}, {"keyed", group, "e"}}))
 	p := tokenProgram{
 		Tenant: rapid.SampledFrom([]string{"", "acme", "zenith"}).Draw(t, "tenant"),
 		View:   rapid.SampledFrom([]string{"four", "one", "inline"}).Draw(t, "view"),

@@ -16,13 +16,17 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // memoryProcess wraps an in-memory store, so that it looks like the store of another process.
-type memoryProcess struct{ *memory.Store }
+type memoryProcess struct {
+	ability.Fake
+	*memory.Store
+}
 
 // onEngines runs a test on each engine, with two stores that share one log as two processes would.
 func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store)) {
@@ -30,7 +34,7 @@ func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store))
 	t.Run("memory", func(t *testing.T) {
 		t.Parallel()
 		store := memory.New(memory.Config{})
-		test(t, [2]aggregate.Store{store, &memoryProcess{store}})
+		test(t, [2]aggregate.Store{store, &memoryProcess{Store: store}})
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()

@@ -43,7 +43,7 @@ func TestHotAccounts(t *testing.T) {
 func testHotAccounts(t *testing.T, journal *banktest.Journal, start banktest.Starter) {
 	pool := pgtest.New(t)
 	first := start(t, pool)
-	second := start(t, pool, banktest.Observed)
+	second := start(t, pool)
 	for round, tellers := range [][]banktest.Teller{{first.Tell}, {first.Tell, second.Tell}} {
 		if round == 1 {
 			journal.Constrain(t, pool)
@@ -75,7 +75,7 @@ func testHotAccountsSurviveCutConnections(t *testing.T, journal *banktest.Journa
 	pool := pgtest.New(t)
 	var wire banktest.Wire
 	first := start(t, wired(t, pool, &wire))
-	second := start(t, wired(t, pool, &wire), banktest.Observed)
+	second := start(t, wired(t, pool, &wire))
 	var cuts atomic.Int64
 	wire.Intercept(func() banktest.Fate {
 		if rand.IntN(12) > 0 {

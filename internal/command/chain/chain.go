@@ -10,8 +10,6 @@ import (
 	"context"
 	"sync"
 
-	"github.com/google/uuid"
-
 	"github.com/daybook-go/daybook/eventstore"
 )
 
@@ -30,9 +28,8 @@ type Link struct {
 	Fate *Fate
 	// After has the appends whose events the decision has seen, and that were not committed then.
 	After []*Fate
-	// Last has the last events of the states that may not have been read. A group commit checks them, even if an
-	// observing wrapper has built the writes anew.
-	Last map[eventstore.StreamID]uuid.UUID
+	// Unread is set if the decision has seen a state that may not have been read. A group commit checks its last event.
+	Unread bool
 	// Independent lets the store send the append on its own if no group stores it.
 	Independent bool
 	// More is set if another command waits to follow this one, so that a group need not start yet.

@@ -158,7 +158,7 @@ func TestUndoFailsIfUnknownTypeCannotBeSettled(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	f := newSagaFixture(t)
-	store := &failingStore{OnceAppender: f.store, err: errors.New("the disk is full")}
+	store := &failingStore{Store: f.store, err: errors.New("the disk is full")}
 	f.bus = bus.New(bus.Config{}, bus.Idempotent(store))
 	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return f.handle(ctx, c) })
 	f.run(Config{Attempts: 2})

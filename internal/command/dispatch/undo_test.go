@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/handling"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -249,7 +250,7 @@ func TestUndoFailsIfCommandCannotBeSettled(t *testing.T) {
 	t.Parallel()
 	f := newSagaFixture(t)
 	broken := errors.New("the disk is full")
-	store := &failingStore{OnceAppender: f.store, err: broken}
+	store := &failingStore{Store: f.store, err: broken}
 	f.bus = bus.New(bus.Config{}, bus.Idempotent(store))
 	bus.HandleAggregate(f.bus, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return f.handle(ctx, c) })
@@ -274,7 +275,8 @@ func TestUndoFailsIfCommandCannotBeSettled(t *testing.T) {
 
 // failingStore fails every AppendOnce until recovered is set.
 type failingStore struct {
-	eventstore.OnceAppender
+	ability.Fake
+	ability.Store
 	err       error
 	recovered atomic.Bool
 }
@@ -283,7 +285,7 @@ func (u *failingStore) AppendOnce(ctx context.Context, claim eventstore.Claim, o
 	if !u.recovered.Load() {
 		return eventstore.Outcome{}, u.err
 	}
-	return u.OnceAppender.AppendOnce(ctx, claim, outcome, writes...)
+	return u.Store.AppendOnce(ctx, claim, outcome, writes...)
 }
 
 // If earlier commands have used up the target's time, an undo fails without running.

@@ -11,7 +11,7 @@ import (
 
 // Place is where the keys of a write are stored. The zero Place stores none.
 type Place struct {
-	Store eventstore.OnceAppender
+	Store ability.Store
 	Scope string
 	// Tenant overrides that of the context.
 	Tenant string
@@ -19,7 +19,7 @@ type Place struct {
 
 func (p Place) claim(ctx context.Context, key string, request []byte) (context.Context, eventstore.Claim, error) {
 	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{Tenant: p.Tenant})
-	tenant, err := ability.Of(p.Store).Tenant(ctx)
+	tenant, err := p.Store.Abilities().Tenant(ctx)
 	return ctx, eventstore.Claim{Scope: tenancy.Scope(tenant, p.Scope), Key: key, Request: request}, err
 }
 
@@ -33,12 +33,12 @@ func (p Place) Holds(ctx context.Context, key string) (bool, error) {
 }
 
 // Lock makes the writers of key wait for the end of the transaction of ctx.
-func (p Place) Lock(ctx context.Context, store eventstore.StreamLocker, key string) error {
+func (p Place) Lock(ctx context.Context, key string) error {
 	ctx, claim, err := p.claim(ctx, key, nil)
 	if err != nil {
 		return err
 	}
-	return store.WithStreamsLocked(ctx, &claim, nil, func(context.Context, eventstore.LockedStreams) error { return nil })
+	return p.Store.WithStreamsLocked(ctx, &claim, nil, func(context.Context, eventstore.LockedStreams) error { return nil })
 }
 
 // find reports whether key has the outcome of request. It fails with [eventstore.ErrReusedKey] for that of another.

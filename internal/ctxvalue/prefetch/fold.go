@@ -8,7 +8,7 @@ type (
 )
 
 // ForFold returns a context for one read from store, whose events are only folded. That store may then leave out the
-// fields that a fold does not use. A store behind a wrapper is a different value, so wrappers receive whole events.
+// fields that a fold does not use.
 func ForFold(ctx context.Context, store any) context.Context {
 	return context.WithValue(ctx, foldKey{}, store)
 }

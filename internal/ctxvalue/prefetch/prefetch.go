@@ -1,5 +1,5 @@
 // Package prefetch announces reads to a store, which may then make them in one round trip. The announcement travels in
-// the context, so it passes through store wrappers, and they still see every read. A store may ignore it.
+// the context. The memory store ignores it.
 package prefetch
 
 import (

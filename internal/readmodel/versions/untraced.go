@@ -7,8 +7,7 @@ import "github.com/daybook-go/daybook/internal/base/control"
 // this file uses the aliases of buildsWithDefinitionSQL, and e for the erasure.
 
 // UntracedSource is a placeholder in the list of projections that a handler reads. It means that stored data was read by
-// code that a rebuild does not run: a unit of work, or the OnFire callback of a window. It also stands for a load that
-// a wrapper may have answered from its memory.
+// code that a rebuild does not run: a unit of work, or the OnFire callback of a window.
 const UntracedSource = "(untraced data)"
 
 const (

@@ -147,11 +147,6 @@ func New(pool *pgxpool.Pool, choices ...func(*daybook.Config)) *Bank {
 	return b
 }
 
-// Observed is the choice of a store behind an observing wrapper.
-func Observed(cfg *daybook.Config) {
-	cfg.ObserveStore = func(store daybook.Store) daybook.Store { return struct{ daybook.Store }{store} }
-}
-
 // Start returns a bank that runs until the test ends.
 func Start(t *testing.T, pool *pgxpool.Pool, choices ...func(*daybook.Config)) *Bank {
 	t.Helper()

@@ -47,8 +47,7 @@ type Command struct {
 
 // Store appends the events of staged commands.
 type Store interface {
-	// Accepts reports whether a repository's store is this store. An undeclared wrapper is not, because it may change
-	// an append.
+	// Accepts reports whether a repository's store is this store.
 	Accepts(store any) bool
 	// Queue adds the appends of each round to b, and returns a function that gives their results after b was sent. Each
 	// append has events, and is accepted or rejected as a whole. None waits for a locked stream.

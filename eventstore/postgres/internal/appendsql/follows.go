@@ -18,14 +18,9 @@ import (
 const followsSQL = `($followed::uuid IS NULL OR last_event_id = $followed::uuid
           OR {schema}.is_event(stream_id, version, $followed::uuid, $position::bigint))`
 
-// Followed returns the ID of the event that w must follow, which is not valid if w has no such condition. A wrapper of the
-// store that changes the expected version thereby lifts it.
+// Followed returns the ID of the event that w must follow, which is not valid if w has no such condition.
 func Followed(w eventstore.Write) pgtype.UUID {
-	applies := w.Follows.ID != uuid.Nil && w.Expected == eventstore.Exactly(eventstore.Version(w.Follows.Version))
-	if !applies {
-		return pgtype.UUID{}
-	}
-	return pgtype.UUID{Bytes: w.Follows.ID, Valid: true}
+	return pgtype.UUID{Bytes: w.Follows.ID, Valid: w.Follows.ID != uuid.Nil}
 }
 
 var numberedParameter = regexp.MustCompile(`\$\d+`)
