@@ -11,10 +11,11 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 )
 
 var evolutionEvents = flag.Int("evolution-events", logEvents, "log size and decodes per round of the group evolution, a multiple of 2000")
@@ -145,7 +146,7 @@ func decoding[E posted | postedPrivate](catalog *eventstore.Catalog, stored even
 // startupFigure compares repeated checks of a long and a short log. Both logs grow by half after the first check.
 func startupFigure(ctx context.Context, e *env, n int) (figure, error) {
 	catalog := eventstore.NewCatalog(postedType)
-	shapes := daybook.Shapes{Aggregates: map[string]*eventstore.Catalog{"account": catalog}, Logger: slog.New(slog.DiscardHandler)}
+	shapes := preflight.Shapes{Aggregates: map[string]*eventstore.Catalog{"account": catalog}, Logger: slog.New(slog.DiscardHandler)}
 	var checks []func() error
 	for _, size := range []int{n, n / 10} {
 		pool, err := freshDatabase(ctx, e.server, fmt.Sprint("bench_startup_", size))
@@ -156,7 +157,7 @@ func startupFigure(ctx context.Context, e *env, n int) (figure, error) {
 		if err := fillLog(ctx, &env{pool: pool}, catalog, size); err != nil {
 			return figure{}, err
 		}
-		check := func() error { return daybook.CheckShapes(ctx, pool, shapes) }
+		check := func() error { return shapes.CheckAndRecord(ctx, pool, shapecheck.Budget{}) }
 		start := time.Now()
 		if err := check(); err != nil {
 			return figure{}, err

@@ -86,7 +86,7 @@ func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *post
 		return fmt.Errorf("check: %d defects (at most %d are shown): the tables were changed outside Daybook; see docs/operations/runbooks.md", len(defects), maxDefects)
 	}
 	printLine(s.errOut, "Checked the order and completeness of the log only. Whether your code can read the payloads was not checked: "+
-		"App.Migrate, App.Run and daybook.CheckShapes do that.")
+		"App.Migrate and App.Run do that.")
 	return nil
 }
 

@@ -43,11 +43,7 @@ func auditShapes(ctx context.Context, in input) (found []Finding, _ error) {
 
 // logIgnoredNames logs the events whose json field names the codec ignores. That loses no data, so it is no finding.
 func logIgnoredNames(_ context.Context, in input) ([]Finding, error) {
-	in.Shapes().logIgnoredNames()
-	return nil, nil
-}
-
-func (s Shapes) logIgnoredNames() {
+	s := in.Shapes()
 	type detector interface {
 		IgnoredJSONTags(reflect.Type) (hidden, renamed []string)
 	}
@@ -66,4 +62,5 @@ func (s Shapes) logIgnoredNames() {
 		s.Logger.Info("daybook: these events are stored under their Go field names: to use their json tags, "+
 			"add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf", "events", ignoringNames)
 	}
+	return nil, nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -66,10 +67,10 @@ func TestImportedPayloadsAreCheckedAtTheNextStart(t *testing.T) {
 
 func TestImportedPayloadsAreCheckedForConsumers(t *testing.T) {
 	f := newDeployFixture(t)
-	shapes := daybook.Shapes{Projections: []projection.Definition{fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum })}}
-	livetest.Check(t, daybook.CheckShapes(t.Context(), f.pool, shapes))
+	shapes := preflight.Shapes{Projections: []projection.Definition{fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum })}}
+	livetest.Check(t, f.checkShapes(shapes))
 	importValues(t, f.store, "fine", finePaid[paidAmount](), paidAmount{1})
-	if err := daybook.CheckShapes(t.Context(), f.pool, shapes); !errors.Is(err, daybook.ErrIncompatibleChange) {
+	if err := f.checkShapes(shapes); !errors.Is(err, daybook.ErrIncompatibleChange) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }

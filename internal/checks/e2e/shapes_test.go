@@ -21,6 +21,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -90,9 +92,14 @@ SELECT 1, gen_random_uuid(), 0, 'fine-' || gen_random_uuid(), type, content_type
   FROM (SELECT * FROM daybook.events ORDER BY position LIMIT 1) e, generate_series(1, $1)`, n)
 }
 
+// checkShapes runs the check of shapes that Migrate runs, without its other checks and without installing anything.
+func (f deployFixture) checkShapes(shapes preflight.Shapes) error {
+	shapes.Logger = f.log.Logger()
+	return shapes.CheckAndRecord(f.Context(), f.pool, shapecheck.Budget{})
+}
+
 func (f deployFixture) check(catalog *eventstore.Catalog, allow ...string) error {
-	return daybook.CheckShapes(f.Context(), f.pool, daybook.Shapes{
-		Aggregates: map[string]*eventstore.Catalog{f.category: catalog}, Logger: f.log.Logger(), AllowDataLoss: allow})
+	return f.checkShapes(preflight.Shapes{Aggregates: map[string]*eventstore.Catalog{f.category: catalog}, AllowDataLoss: allow})
 }
 
 // deploy expects the shape check to accept catalog, and then appends the events.
@@ -303,7 +310,7 @@ func TestShapesOfConcurrentStartsAreAllRecorded(t *testing.T) {
 
 func checkReader[E any](f deployFixture, opts ...eventstore.TypeOption) error {
 	view := fineTotal(finePaid[E](opts...), func(E) int64 { return 0 })
-	return daybook.CheckShapes(f.Context(), f.pool, daybook.Shapes{Projections: []projection.Definition{view}})
+	return f.checkShapes(preflight.Shapes{Projections: []projection.Definition{view}})
 }
 
 func TestShapesOfOtherApplicationsAreIndependent(t *testing.T) {
@@ -376,24 +383,18 @@ func TestShapesCheckReportsIgnoredJSONTags(t *testing.T) {
 		Amount int64 `json:"amount"`
 	}
 	f := newDeployFixture(t)
-	f.deploy(finePaid[tagged](), tagged{1})
-	before := f.log.String()
-	apptest.WantError(t, errors.New(before), "events=[fine.paid]", "MsgpackJSONTags")
-	if f.deploy(finePaid[tagged](eventstore.EncodedAs(eventstore.MsgpackJSONTags))); f.log.String() != before {
-		t.Errorf("a finding was logged although the remedy was applied:\n%s", f.log)
+	migrate := func(catalog *eventstore.Catalog) (logged string) {
+		var log livetest.LogBuffer
+		app := daybook.New(f.pool, daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns})
+		defer app.Close()
+		daybook.Aggregate(app, aggregate.Define("fine", func(n int, _ tagged) int { return n }, catalog))
+		livetest.Check(t, app.Migrate(t.Context()))
+		return log.String()
 	}
-}
-
-func TestShapesCheckRejectsInvalidArguments(t *testing.T) {
-	f := newDeployFixture(t)
-	apptest.WantError(t, daybook.CheckShapes(t.Context(), nil, daybook.Shapes{}), "pool is nil")
-	for want, shapes := range map[string]daybook.Shapes{
-		"nothing to check":        {},
-		`"order-1" is invalid`:    {Aggregates: map[string]*eventstore.Catalog{"order-1": apptest.Events}},
-		"Sagas: element 0 is nil": {Sagas: []saga.Definition{nil}},
-		"migrate the store first": {Sagas: []saga.Definition{apptest.Checkout}, Schema: "missing"},
-	} {
-		apptest.WantError(t, daybook.CheckShapes(t.Context(), f.pool, shapes), want)
+	apptest.WantError(t, errors.New(migrate(finePaid[tagged]())), "events=[fine.paid]", "MsgpackJSONTags")
+	f.write(finePaid[tagged](), tagged{1})
+	if logged := migrate(finePaid[tagged](eventstore.EncodedAs(eventstore.MsgpackJSONTags))); strings.Contains(logged, "MsgpackJSONTags") {
+		t.Errorf("a finding was logged although the remedy was applied:\n%s", logged)
 	}
 }
 
