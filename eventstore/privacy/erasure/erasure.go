@@ -2,9 +2,7 @@
 //
 //	status, err := app.Forget(ctx, "42", "support", "ticket 7")
 //
-// Without an App, the package needs only a database connection, not the encryption keys or the application's definitions:
-//
-//	status, err := erasure.New(pool, "").Forget(ctx, erasure.Request{Subject: "42", Actor: "support", Reason: "ticket 7"})
+// App.Erasures returns the API that starts, awaits, lists, exports and imports erasures.
 //
 // An erasure destroys the subject's key, which makes its tagged fields unreadable in events, commands, saga state, dead
 // letters and the outbox. It then waits for cached keys to expire and for open transactions to end. Finally it deletes
@@ -37,7 +35,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/control"
-	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/bulk"
@@ -117,7 +114,7 @@ func New(pool *pgxpool.Pool, schema string) *Erasures {
 }
 
 // Start destroys the subject's key and records the request. This cannot be undone: the subject never gets another key,
-// even if it had none. [Erasures.Forget] or [Erasures.Run] does the remaining work. Start refuses a subject without data if
+// even if it had none. [Erasures.Await] or [Erasures.Run] does the remaining work. Start refuses a subject without data if
 // another spelling of it has some, such as a UUID in lower case.
 //
 // With Request.Stream, it closes that stream for good. The error matches [eventstore.ErrStreamNotFound] if the stream has
@@ -166,21 +163,6 @@ VALUES ($1, $2, $3, $4, CASE WHEN $5 THEN clock_timestamp() ELSE $6 END) ON CONF
 
 // stallTimeout is how long Await waits for an open transaction, a missing worker or a failing callback.
 const stallTimeout = 30 * time.Second
-
-// Forget is like [Erasures.Await], but also returns an error for each copy that remains or could not be checked.
-// It does not know an App's Config.Accept, so use App.Forget if you have an App.
-func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
-	status, err := e.Await(ctx, r)
-	if err != nil {
-		return status, err
-	}
-	for _, f := range status.Findings() {
-		if finding.Stops(f) {
-			err = errors.Join(err, fmt.Errorf("erasure: nothing is pending, but data may remain: %s (to accept that, call Await in place of Forget)", f))
-		}
-	}
-	return status, err
-}
 
 // Await starts or resumes an erasure and returns nil once nothing is pending. That takes a few seconds, plus the time that
 // the application's workers need to rebuild the affected views. Do not call it from a handler or inside a transaction.

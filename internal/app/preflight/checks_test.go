@@ -296,7 +296,7 @@ func testErasures(f *fixture) {
 
 	erasures := erasure.New(f.Pool, "daybook")
 	livetest.Start(f, func(ctx context.Context) error { return erasures.Run(ctx, f.log.Logger()) })
-	_, err := erasures.Forget(f.Context(), erasure.Request{Subject: "ann", Actor: "test", Reason: "test"})
+	_, err := erasures.Await(f.Context(), erasure.Request{Subject: "ann", Actor: "test", Reason: "test"})
 	livetest.Check(f, err)
 	f.passes(c, "erasures")
 	type customer struct {
@@ -305,9 +305,10 @@ func testErasures(f *fixture) {
 	}
 	livetest.Exec(f, f.Pool, "UPDATE daybook.erasures SET unencrypted = 1")
 	f.raises(c, "erasures", "erasure-incomplete")
-	status, err := erasures.Forget(f.Context(), erasure.Request{Subject: "ann", Actor: "test", Reason: "test"})
-	if !status.Complete() || !strings.Contains(fmt.Sprint(err), "[erasure-incomplete]") {
-		f.Errorf("Forget beside a value in clear text: complete is %t, and the error is %v", status.Complete(), err)
+	status, err := erasures.Await(f.Context(), erasure.Request{Subject: "ann", Actor: "test", Reason: "test"})
+	livetest.Check(f, err)
+	if _, err = c.FinishErasure(status, "ann is forgotten"); !status.Complete() || !strings.Contains(fmt.Sprint(err), "erasure-incomplete") {
+		f.Errorf("an erasure beside a value in clear text: complete is %t, and the error is %v", status.Complete(), err)
 	}
 
 	publishing := f.release(withAggregate("customer", eventstore.NewCatalog(eventstore.TypeOf[customer]("joined"))))

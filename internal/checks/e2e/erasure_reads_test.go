@@ -192,7 +192,7 @@ func TestDeletionReachesWhatHandlersLoadWithoutApp(t *testing.T) {
 	livetest.Check(t, recordVisit(ctx, store, "ann"))
 	livetest.Until(t, fx.pool, "the address is copied", "SELECT EXISTS (SELECT FROM copied_v1.copied WHERE email = $1)", emailOf("ann"))
 
-	_, err = erasure.New(fx.pool, "").Forget(ctx, deletionOf("ann"))
+	_, err = erasure.New(fx.pool, "").Await(ctx, deletionOf("ann"))
 	livetest.Check(t, err)
 	fx.wantEmailIn(fx.dumpTables(), "ann", "")
 }

@@ -103,20 +103,20 @@ func TestOperationsSeeCommandsThatLeftTheOutbox(t *testing.T) {
 		untagged, err := eventstore.Msgpack.Marshal(struct{ User, Email string }{"cyd", "cyd@example.com"})
 		livetest.Check(t, err)
 		livetest.Exec(t, a.pool, `UPDATE daybook.queued_commands SET data = $2 WHERE id = $1`, a.mails["cyd"], untagged)
-		_, err = erasures.Forget(ctx, erasure.Request{Tenant: "acme", Subject: "ann", Actor: "ops", Reason: "test"})
+		_, err = erasures.Await(ctx, erasure.Request{Tenant: "acme", Subject: "ann", Actor: "ops", Reason: "test"})
 		livetest.Check(t, err)
 		for user, want := range map[string]string{"ann": "[erased]", "bob": "bob@example.com"} {
 			if op, err := a.Queue().Operation(a.acme, "s", a.mails[user]); err != nil || !strings.Contains(op.Reason, want) {
 				t.Errorf("the command for %s has the error %q, %v, want %q", user, op.Reason, err, want)
 			}
 		}
-		status, _ := erasures.Forget(ctx, erasure.Request{Tenant: "acme", Subject: "cyd", Actor: "ops", Reason: "test"})
+		status, _ := erasures.Await(ctx, erasure.Request{Tenant: "acme", Subject: "cyd", Actor: "ops", Reason: "test"})
 		if !status.Complete() || !strings.Contains(fmt.Sprint(status.NotErased), "mail") {
 			t.Errorf("got %+v, want the unencrypted command reported", status)
 		}
 	})
 	t.Run("delete stream", func(t *testing.T) {
-		status, _ := erasures.Forget(ctx, erasure.Request{Stream: "member-acme/bob", Actor: "ops", Reason: "test"})
+		status, _ := erasures.Await(ctx, erasure.Request{Stream: "member-acme/bob", Actor: "ops", Reason: "test"})
 		if want := "commands for its ID that are queued, or that the outbox retains (rows: 1)"; !slices.Contains(status.NotErased, want) {
 			t.Errorf("got %+v, want %q", status, want)
 		}

@@ -133,7 +133,7 @@ func TestErasuresOfManyTenantsAreComplete(t *testing.T) {
 	livetest.Check(t, err)
 	for s, err := range app.Erasures().All(t.Context()) {
 		livetest.Check(t, err)
-		if s, err := app.Erasures().Forget(t.Context(), s.Request); err != nil || s.Events != 1 {
+		if s, err := app.Erasures().Await(t.Context(), s.Request); err != nil || s.Events != 1 {
 			t.Errorf("got %+v, %v, want one event", s, err)
 		}
 	}
@@ -226,7 +226,7 @@ SELECT concat(stream_id, fingerprint, xmin) FROM daybook.stream_snapshots WHERE 
 	}
 	cached.want(t, globex, "2", email, 0)
 	livetest.Check(t, stored.Tenants().Suspend(leaver, "leaver", "test", "test"))
-	_, err = stored.Erasures().Forget(leaver, erasure.Request{Tenant: "leaver", DeleteTenant: true, Actor: "test", Reason: "test"})
+	_, err = stored.Erasures().Await(leaver, erasure.Request{Tenant: "leaver", DeleteTenant: true, Actor: "test", Reason: "test"})
 	livetest.Check(t, err)
 	for _, app := range []*foldCounter{stored, newFoldCounter(t, pool, kms, withSnapshots)} {
 		app.want(t, acme, "3", email, 0)

@@ -172,7 +172,7 @@ SELECT v, gen_random_uuid(), partition, 1 << 24, stream_id, 'bulk', 'mover', '' 
 	if added, err := app.Erasures().Import(ctx, strings.NewReader(list+`{"tenant":"restored","subject":"u1","actor":"a","reason":"r"}`)); added != 1 || err != nil {
 		t.Errorf("imported %d erasures, %v, want 1", added, err)
 	}
-	if s, err := app.Erasures().Forget(ctx, moved); err != nil || s.Events != 1+1199+10500 {
+	if s, err := app.Erasures().Await(ctx, moved); err != nil || s.Events != 1+1199+10500 {
 		t.Fatalf("removed %+v, %v", s, err)
 	}
 	_, err := app.Tenants().Delete(ctx, "restored", "ops", "again")
