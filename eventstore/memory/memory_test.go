@@ -7,21 +7,21 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/checks/eventstoretest"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 func TestStore(t *testing.T) {
 	t.Parallel()
-	eventstoretest.Run(t, func(testing.TB) eventstore.Store { return memory.New(memory.Config{}) }, eventstoretest.Features{
-		Log:  func(s eventstore.Store) eventstoretest.Log { return s.(*memory.Store).Log() },
-		Once: true,
-	})
+	eventstoretest.Run(t, func(testing.TB) ability.Store { return memory.New(memory.Config{}) }, logOf)
 }
+
+func logOf(s eventstore.Store) eventstoretest.Log { return s.(*memory.Store).Log() }
 
 func TestStoreWithFewPartitions(t *testing.T) {
 	t.Parallel()
-	eventstoretest.Run(t, func(testing.TB) eventstore.Store { return memory.New(memory.Config{Partitions: 1}) }, eventstoretest.Features{})
+	eventstoretest.Run(t, func(testing.TB) ability.Store { return memory.New(memory.Config{Partitions: 1}) }, logOf)
 }
 
 func TestClock(t *testing.T) {

@@ -19,8 +19,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/checks/eventstoretest"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -398,10 +399,10 @@ func TestConformanceWithGroupCommit(t *testing.T) {
 			t.Error("no append was committed by a group")
 		}
 	})
-	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
+	eventstoretest.Run(t, func(t testing.TB) ability.Store {
 		store := openStore(t, rolePool(t, pgtest.New(t), "daybook"), postgres.Config{})
 		store.GroupAlways()
 		store.WatchGroups(func() {}, func(n int) { grouped.Add(int64(n)) })
 		return store
-	}, features)
+	}, logOf)
 }

@@ -9,10 +9,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/checks/snapshottest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
-	"github.com/daybook-go/daybook/snapshot/snapshottest"
 )
 
 // loadSnapshot returns the stream's snapshot, which is zero if there is none, and the versions of the events loaded

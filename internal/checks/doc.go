@@ -5,6 +5,8 @@
 //   - archtest: the structure of the module.
 //   - docs: the manual.
 //   - figures: the published figures.
+//   - eventstoretest: the conformance suite of the PostgreSQL and memory stores.
+//   - snapshottest: the same for their snapshots.
 //   - e2e: features, through App.
 //   - tenants: tenants and shards, through App.
 //   - laws: the seven laws, on generated programs.

@@ -11,13 +11,11 @@ const brokerOverview = "tests of this module link no broker client; TestContract
 
 // withoutRunningExample lists the public packages whose usual way cannot run as an example.
 var withoutRunningExample = map[string]string{
-	"eventstore/eventstoretest": "Run needs a *testing.T; the example is compiled, and the tests of eventstore/memory run the suite",
-	"snapshot/snapshottest":     "Run needs a *testing.T; the example is compiled, and the package's tests run the same code",
-	"outbox/jetstream":          brokerOverview,
-	"outbox/kafka":              brokerOverview,
-	"outbox/rabbitmq":           brokerOverview,
-	"outbox/redisstream":        brokerOverview,
-	"outbox/sqlqueue":           brokerOverview,
+	"outbox/jetstream":   brokerOverview,
+	"outbox/kafka":       brokerOverview,
+	"outbox/rabbitmq":    brokerOverview,
+	"outbox/redisstream": brokerOverview,
+	"outbox/sqlqueue":    brokerOverview,
 }
 
 // The overview of a package begins with the usual way to use it. Its func Example shows that this way works.

@@ -184,7 +184,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		{ImportPath: module + "outbox", Imports: []string{"github.com/ThreeDotsLabs/watermill/message", "github.com/jackc/pgx/v5"}},
 		{ImportPath: module + "outbox/inbox", Imports: []string{module + "outbox", "github.com/ThreeDotsLabs/watermill/message"}},
 		{ImportPath: module + "examples/ledger", Imports: []string{"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"}},
-		{ImportPath: module + "eventstore/eventstoretest", Imports: []string{"testing"}, Deps: []string{"testing"}},
+		{ImportPath: module + "aggregate/aggregatetest", Imports: []string{"testing"}, Deps: []string{"testing"}},
 	} {
 		if got := checkImports(p); len(got) > 0 {
 			t.Errorf("%s: got %q, want no faults", p.ImportPath, got)

@@ -52,8 +52,8 @@ var (
 	testName = regexp.MustCompile(`^(?:([a-z0-9/]+)\.)?((?:Test|Fuzz|Benchmark|Example)[A-Z_]\w*)(?:/(.+))?$`)
 )
 
-// suiteFolder holds the conformance suite, whose subtests run under the tests of every store implementation.
-const suiteFolder = "eventstore/eventstoretest"
+// suiteFolder holds the conformance suite, whose subtests run under the tests of both stores.
+const suiteFolder = "internal/checks/eventstoretest"
 
 // lookUp finds a test that a page refers to. fault says why the test was not found, and is empty if it exists. ok is
 // false if name does not have the form of a test name.

@@ -17,9 +17,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/eventstoretest"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/shapetest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -48,7 +50,8 @@ type goldenCheck func(t testing.TB, path string)
 
 func goldenEvents[E any](name string, opts ...eventstore.TypeOption) goldenCheck {
 	return func(t testing.TB, path string) {
-		eventstoretest.CheckShapes(t, path, eventstore.NewCatalog(eventstore.TypeOf[E](name, opts...)))
+		types := upcast.Of(eventstore.NewCatalog(eventstore.TypeOf[E](name, opts...)))
+		shapetest.Check(t, path, shape.Scope{Name: "events", Set: shape.Set{Kind: shape.Event, Types: types}})
 	}
 }
 

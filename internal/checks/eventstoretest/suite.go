@@ -11,20 +11,12 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Open returns an empty store. If the store needs closing, Open registers that with t.Cleanup.
-//
-// A store with another number of partitions than [eventstore.DefaultPartitions] needs a method Partitions() int. If the
-// store has a method Epoch() uuid.UUID, the suite also checks the epoch of its tokens.
-type Open func(t testing.TB) eventstore.Store
-
-// The optional methods of a store; see [Open].
-type (
-	partitionedStore interface{ Partitions() int }
-	epochStore       interface{ Epoch() uuid.UUID }
-)
+type Open func(t testing.TB) ability.Store
 
 // Log reads a store's events in pages and waits for new ones, as consumers do.
 type Log interface {
@@ -32,22 +24,14 @@ type Log interface {
 	Wait(ctx context.Context, after eventstore.Position) error
 }
 
-// Features lists a store's optional capabilities, beyond [eventstore.Store].
-type Features struct {
-	// Log returns the log of a store. Setting it enables the topics Log and LogConcurrent.
-	Log func(eventstore.Store) Log
-	// Once declares that the store implements [eventstore.OnceAppender] and [eventstore.StreamLocker]. It enables the
-	// topics Once, OnceRaces, Locked and LockedRaces.
-	Once bool
-}
-
 // topic is one part of the suite. Each store that it opens is verified with Check when the opening test ends.
 type topic func(t *testing.T, open Open)
 
-// Run runs the conformance suite against the stores that open returns. Its topics run as parallel subtests.
-func Run(t *testing.T, open Open, features Features) {
+// Run runs the conformance suite against the stores that open returns. logOf returns the log of such a store.
+// The topics run as parallel subtests.
+func Run(t *testing.T, open Open, logOf func(eventstore.Store) Log) {
 	t.Helper()
-	checked := func(t testing.TB) eventstore.Store {
+	checked := func(t testing.TB) ability.Store {
 		t.Helper()
 		store := open(t)
 		t.Cleanup(func() { Check(t, store) })
@@ -73,16 +57,12 @@ func Run(t *testing.T, open Open, features Features) {
 		"ManyWriters":      testManyWriters,
 		"Watched":          testWatched,
 		"Model":            testModel,
-	}
-	if features.Log != nil {
-		topics["Log"] = func(t *testing.T, open Open) { testLog(t, open, features.Log) }
-		topics["LogConcurrent"] = func(t *testing.T, open Open) { testLogConcurrent(t, open, features.Log) }
-	}
-	if features.Once {
-		topics["Once"] = testOnce
-		topics["OnceRaces"] = testOnceRaces
-		topics["Locked"] = testLocked
-		topics["LockedRaces"] = testLockedRaces
+		"Log":              func(t *testing.T, open Open) { testLog(t, open, logOf) },
+		"LogConcurrent":    func(t *testing.T, open Open) { testLogConcurrent(t, open, logOf) },
+		"Once":             testOnce,
+		"OnceRaces":        testOnceRaces,
+		"Locked":           testLocked,
+		"LockedRaces":      testLockedRaces,
 	}
 	for name, test := range topics {
 		t.Run(name, func(t *testing.T) {

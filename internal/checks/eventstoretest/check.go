@@ -14,9 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/shape"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/testkit/shapetest"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // Check reads the whole log and fails the test if it violates any of these invariants:
@@ -29,7 +27,7 @@ import (
 //     an even sample of 1,000 others.
 //
 // The store must not be written to during the call.
-func Check(t testing.TB, store eventstore.Store) {
+func Check(t testing.TB, store ability.Store) {
 	t.Helper()
 	violations := findViolations(store)
 	const maxShown = 10
@@ -42,13 +40,10 @@ func Check(t testing.TB, store eventstore.Store) {
 	}
 }
 
-func findViolations(store eventstore.Store) []error {
+func findViolations(store ability.Store) []error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	partitions := eventstore.DefaultPartitions
-	if p, ok := store.(partitionedStore); ok {
-		partitions = p.Partitions()
-	}
+	partitions := store.Partitions()
 	var violations []error
 	violation := func(format string, args ...any) { violations = append(violations, fmt.Errorf(format, args...)) }
 
@@ -154,22 +149,4 @@ func diffEventData(want, got eventstore.EventData) error {
 		return fmt.Errorf("got metadata %+v, want %+v", b, a)
 	}
 	return nil
-}
-
-// CheckShapes compares the event types of a catalog with the golden file at path. It needs no database.
-//
-//	eventstoretest.CheckShapes(t, "testdata/shapes.json", Events)
-//
-// The test fails, with the declaration that fixes it, if the catalog would lose data of any recorded version. It also
-// fails if the file is missing or lacks a new field or type. Run it with DAYBOOK_UPDATE_SHAPES=1 to write the file, and
-// commit that. An update retains earlier versions and never accepts an incompatible change.
-//
-// Give each call its own file; [eventstore.Join] combines catalogs. daybooktest.CheckShapes also covers saga state and
-// commands.
-func CheckShapes(t testing.TB, path string, events *eventstore.Catalog) {
-	t.Helper()
-	if events == nil {
-		t.Fatal("eventstoretest: CheckShapes: the catalog is nil: pass the result of NewCatalog")
-	}
-	shapetest.Check(t, path, shape.Scope{Name: "events", Set: shape.Set{Kind: shape.Event, Types: upcast.Of(events)}})
 }

@@ -13,22 +13,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// onceStore is a store that supports idempotency keys and stream locks.
-type onceStore interface {
-	eventstore.Store
-	eventstore.OnceAppender
-	eventstore.StreamLocker
-}
-
-func openOnce(t *testing.T, open Open) onceStore {
-	t.Helper()
-	store, ok := open(t).(onceStore)
-	if !ok {
-		t.Fatal("Features.Once is set, but the store does not implement both OnceAppender and StreamLocker")
-	}
-	return store
-}
-
 // newClaim returns a claim with a unique idempotency key.
 func newClaim() eventstore.Claim {
 	return eventstore.Claim{Scope: "tenant/actor", Key: uuid.NewString(), Request: []byte("withdraw 5"), Call: uuid.New()}
@@ -80,7 +64,7 @@ func wantNoOutcome(t *testing.T, store eventstore.OnceAppender, c eventstore.Cla
 }
 
 func testOnce(t *testing.T, open Open) {
-	store := openOnce(t, open)
+	store := open(t)
 
 	t.Run("a retry returns the first outcome", func(t *testing.T) {
 		a, b, checked := newStream("once"), newStream("once"), newStream("once")

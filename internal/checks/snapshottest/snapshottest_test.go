@@ -7,8 +7,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/checks/snapshottest"
 	"github.com/daybook-go/daybook/snapshot"
-	"github.com/daybook-go/daybook/snapshot/snapshottest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 func testAppend(t *testing.T, open Open) {
@@ -144,7 +145,7 @@ func wantPayloads(t *testing.T, list []eventstore.RecordedEvent, want ...string)
 }
 
 // wantToken checks that the result's token covers exactly the given streams, each up to its last appended event.
-func wantToken(t *testing.T, store eventstore.Store, result eventstore.AppendResult, streams ...eventstore.StreamID) {
+func wantToken(t *testing.T, store ability.Store, result eventstore.AppendResult, streams ...eventstore.StreamID) {
 	t.Helper()
 	var marks []eventstore.Mark
 	for _, id := range streams {
@@ -158,8 +159,8 @@ func wantToken(t *testing.T, store eventstore.Store, result eventstore.AppendRes
 	if result.Token.String() != want.String() {
 		t.Errorf("token has marks %v, want %v", result.Token.Marks(), want.Marks())
 	}
-	if e, ok := store.(epochStore); ok && e.Epoch() != result.Token.Epoch() {
-		t.Errorf("token has epoch %s, want the store's epoch %s", result.Token.Epoch(), e.Epoch())
+	if store.Epoch() != result.Token.Epoch() {
+		t.Errorf("token has epoch %s, want the store's epoch %s", result.Token.Epoch(), store.Epoch())
 	}
 }
 

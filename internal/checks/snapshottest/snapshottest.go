@@ -1,11 +1,4 @@
-// Package snapshottest is the conformance suite for implementations of [snapshot.Store]. Call [Run] from a test:
-//
-//	func TestSnapshots(t *testing.T) {
-//		snapshottest.Run(t, func(t *testing.T) (eventstore.Store, snapshot.Store) {
-//			store := memory.New(memory.Config{})
-//			return store, store.Snapshots()
-//		})
-//	}
+// Package snapshottest is the conformance suite for the snapshots of the PostgreSQL and memory stores.
 //
 // The suite does not prescribe the result of Load for a snapshot that does not match its stream. It requires only that
 // a caller can detect the mismatch by comparing version and position.

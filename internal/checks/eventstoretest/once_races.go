@@ -12,12 +12,13 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // testOnceRaces sends concurrent commands with the same idempotency key.
 func testOnceRaces(t *testing.T, open Open) {
-	store := openOnce(t, open)
+	store := open(t)
 	const callers = 20
 
 	// race sends one command from all callers at once and returns their outcomes. No call may fail, even with a
@@ -154,7 +155,7 @@ func testOnceRaces(t *testing.T, open Open) {
 }
 
 // appendOnceWithRetry appends one event under claim c. After a conflict, it rereads the stream and retries.
-func appendOnceWithRetry(store onceStore, c eventstore.Claim, id eventstore.StreamID, data string) error {
+func appendOnceWithRetry(store ability.Store, c eventstore.Claim, id eventstore.StreamID, data string) error {
 	for range 1000 {
 		if _, found, err := store.FirstOutcome(context.Background(), c); found || err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // blockedFor is how long a call must keep running to count as blocked.
@@ -18,7 +19,7 @@ const blockedFor = 50 * time.Millisecond
 const lockTimeout = 30 * time.Second
 
 // mustLock calls WithStreamsLocked and fails the test on an error.
-func mustLock(t *testing.T, store onceStore, c *eventstore.Claim, ids []eventstore.StreamID, f func(ctx context.Context, s eventstore.LockedStreams) error) {
+func mustLock(t *testing.T, store ability.Store, c *eventstore.Claim, ids []eventstore.StreamID, f func(ctx context.Context, s eventstore.LockedStreams) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), lockTimeout)
 	defer cancel()
@@ -50,7 +51,7 @@ func startBlocked(t *testing.T, name string, do func() error) (wait func() error
 }
 
 func testLocked(t *testing.T, open Open) {
-	store := openOnce(t, open)
+	store := open(t)
 	bg := context.Background()
 
 	t.Run("blocks other appends", func(t *testing.T) {
@@ -270,7 +271,7 @@ func testLocked(t *testing.T, open Open) {
 
 // testLockedRaces locks two streams concurrently in opposite orders, while optimistic writers append to them.
 func testLockedRaces(t *testing.T, open Open) {
-	store := openOnce(t, open)
+	store := open(t)
 	const callers = 12
 	a, b := newStream("locked"), newStream("locked")
 	ctx, cancel := context.WithTimeout(context.Background(), lockTimeout)
