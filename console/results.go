@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
+	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"

@@ -2,7 +2,7 @@ package commands
 
 import (
 	"github.com/daybook-go/daybook/internal/base/sentinel"
-	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
+	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 

@@ -3,7 +3,7 @@ package commands
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/command/handling"
+	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 )
 
 // Progress reports the progress of the command that is being handled under ctx. fraction is clamped to the range 0 to

@@ -5,7 +5,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/wire"
+	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 )
 
 // Topic is the outbox topic that carries commands.

@@ -35,7 +35,7 @@ var tableRules = map[string]tableRule{
 		calls: "delete_streams erase_all_copies erase_reports erase_results erase_tags remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "command_types erasures event_tags events failed_commands letters operations outbox outbox_tails outcomes queued_commands redrives saga_commands saga_history saga_plans sagas shapes streams"},
-	"internal/dispatch/commandadmin": {
+	"internal/command/dispatch/commandadmin": {
 		reads: "command_lanes command_types operations outbox outcomes queued_commands saga_commands saga_history",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
@@ -88,15 +88,15 @@ var tableRules = map[string]tableRule{
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
-	"internal/dispatch/queue":     {reads: "operations outbox"},
-	"outbox/commands":             {reads: "outbox outcomes saga_commands saga_names sagas store"},
-	"outbox/deadletter":           {reads: "letter_actions letters redrive_items redrives saga_names"},
-	"projection":                  {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
-	"projection/internal/watch":   {reads: "consumers parked projection_pending projection_versions segments streams"},
-	"projection/admin":            {reads: "projection_checks"},
-	"projection/internal/standby": {reads: "epochs"},
-	"saga/admin":                  {reads: "operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas timers"},
-	"internal/saga/store":         {reads: "events operations outcomes parked timers"},
+	"internal/command/dispatch/queue": {reads: "operations outbox"},
+	"outbox/commands":                 {reads: "outbox outcomes saga_commands saga_names sagas store"},
+	"outbox/deadletter":               {reads: "letter_actions letters redrive_items redrives saga_names"},
+	"projection":                      {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
+	"projection/internal/watch":       {reads: "consumers parked projection_pending projection_versions segments streams"},
+	"projection/admin":                {reads: "projection_checks"},
+	"projection/internal/standby":     {reads: "epochs"},
+	"saga/admin":                      {reads: "operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas timers"},
+	"internal/saga/store":             {reads: "events operations outcomes parked timers"},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn saga_commands saga_history sagas segments timers",
 		calls: "turn_outcomes", // simulates the expiry of idempotency keys

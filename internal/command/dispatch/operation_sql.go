@@ -1,8 +1,8 @@
 package dispatch
 
 import (
-	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 )
 
 // finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply is

@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/command/wire"
-	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 

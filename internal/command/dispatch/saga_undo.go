@@ -9,8 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/command/handling"
-	"github.com/daybook-go/daybook/internal/command/wire"
+	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
+	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 

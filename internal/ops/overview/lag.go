@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )

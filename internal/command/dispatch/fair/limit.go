@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/dispatch/limits"
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 )
 
 // seatOf returns the limit of a line, or nil.

@@ -3,7 +3,7 @@ package fair
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 )
 
 // A command that calls an outside party mostly waits, so it need not take a worker. It runs on a place instead, if its

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 )
 
 // failUntilOpen fails first attempts of different keys, and returns how many opened the breaker.

@@ -3,7 +3,7 @@ package commandadmin
 import (
 	"cmp"
 
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

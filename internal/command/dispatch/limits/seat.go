@@ -3,8 +3,8 @@ package limits
 import (
 	"time"
 
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
 )
 
 const (

@@ -3,7 +3,7 @@ package fair
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 )
 
 func TestLentWorkerRunsAnotherCommand(t *testing.T) {

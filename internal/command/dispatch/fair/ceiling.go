@@ -3,7 +3,7 @@ package fair
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 )
 
 const (
