@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/importing"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
 )
 
 // ImportOptions configures [App.Import]. The zero value works.

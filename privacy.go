@@ -8,8 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 )
 
 // Forget erases the personal fields of a data subject, and records the actor and the reason. It cannot be undone.

@@ -13,10 +13,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 )
 
 // enqueueInRequest is [App.Enqueue] for the handler of a request behind the middleware of package commandhttp.

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/app/wiring"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 )
 
 var errWriteWhileDeciding = fmt.Errorf("daybook: %w: %s", aggregate.ErrMisuse, stage.WriteWhileDeciding)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 )
 
 // A key guards a caller's transaction even if one attempt sends its command and the other queues it. The first stores an

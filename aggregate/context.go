@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 )
 
 type (

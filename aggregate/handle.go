@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 )
 
 // Result describes the outcome of [Repository.Handle].

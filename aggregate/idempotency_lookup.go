@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/ability"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // repeatOnly returns the first outcome of a command that has failed validation with invalid. It decides nothing.

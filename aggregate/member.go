@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 )
 
 // Member is one aggregate in a unit of work. Get one from [Repository.In]. Like its [Work], it is not safe for

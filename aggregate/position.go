@@ -7,7 +7,7 @@ import (
 	"iter"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
 )
 
 // AtPosition loads the state that the events at or before position p of the log give. A projection's handler needs no

@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	httporigin "github.com/daybook-go/daybook/internal/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	httporigin "github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 )
 
 // executeInRequest executes a command for the handler of a request behind the middleware of package commandhttp. The

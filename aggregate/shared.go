@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/chain"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
 // Commands that wait for the same stream decide in turn, each on the state that the previous one leaves, and the store

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 )
 
 // cacheUses lists the cached streams of one command. A state above the size of its cache stays there until the last

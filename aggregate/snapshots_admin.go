@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/command/streamfold"
-	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 )
 
 var errNoSnapshots = errors.New("the repository has no snapshots: create it with aggregate.WithSnapshots")

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/command/ability"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
 // WithoutLanes turns off the per-stream queue for a repository. Its commands on one aggregate then run concurrently, as

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/command/ability"
-	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // Store is one of Daybook's event stores: App.Store(), the result of App.Open, or a memory store. [NewRepository] panics

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/tagging"
-	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // Work is a unit of work: one attempt of [Transact]. It is not safe for concurrent use. It ends when the function

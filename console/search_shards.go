@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 )
 
 // shardMatches is the result of a search on one shard.

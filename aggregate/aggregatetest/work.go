@@ -13,9 +13,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/command/validation"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // WorkScenario tests a unit of work against events in any streams. It runs [aggregate.Transact] on a memory store, so

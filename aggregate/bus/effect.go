@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"errors"
 
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/refusals"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // reportEffect tells the command's sender what its handler may have done. The sender is a dispatcher, or the handler

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 )
 
 func wantRepeated(t *testing.T, want bool) func(bus.Reply, error) {

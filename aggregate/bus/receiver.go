@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 )
 
 // Receiver names the party that a queued command calls, for a type that serves several, such as webhooks:

@@ -7,8 +7,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/command/refusals"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // Refusals returns what the aggregates and commands of the bus declare with [aggregate.Refuses]. It exists for package

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 

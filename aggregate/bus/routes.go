@@ -7,8 +7,8 @@ import (
 	"reflect"
 	"sync/atomic"
 
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/command/ability"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 )
 
 // HandleTransaction is daybook.Transaction for a bus without an App. store must be that of the repositories. It panics in

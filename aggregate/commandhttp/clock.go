@@ -6,8 +6,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // filledTimes lists the times in a command that Endpoint.Fill has set, by their paths.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/command/validation"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
 )
 
 // enqueueUnlessInvalid queues a command. invalid is the error of its validation, or nil. It does not count if the same

@@ -9,10 +9,10 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 

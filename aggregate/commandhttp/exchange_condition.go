@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 )
 
 // condition applies the precondition of a request behind the middleware to the first write that succeeds.

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/command/tokens"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
 // pendingWork is what a command has done in the handler's transaction. Its positions reach the log only with the commit,

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
-	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 )
 
 // Routes configures the middleware for the routes of your own router. Only SQLReads is required. By default it

@@ -14,8 +14,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 const eventStreamType = "text/event-stream"

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/command/tokens"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 

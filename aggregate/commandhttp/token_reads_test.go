@@ -15,7 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 )
 
 // tokenRoute returns a function that sends a request with a token to load.

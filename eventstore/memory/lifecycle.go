@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/prefetch"
 )
 
 // applyLifecycle closes streams and starts periods after the events of writes were stored. The caller must hold s.mu.

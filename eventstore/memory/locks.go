@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 )
 
 // WithStreamsLocked runs f while other appends to the streams are blocked; see [eventstore.StreamLocker]. Callers that

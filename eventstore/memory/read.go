@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/snapshot"
 )

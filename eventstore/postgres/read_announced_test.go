@@ -6,7 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 

@@ -3,7 +3,7 @@ package consumer
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 )
 
 type (

@@ -7,8 +7,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/inner"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // Queue stores commands for the dispatcher and reports their status. App.Queue returns it. It implements

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/brokerstatus"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/brokerstatus"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/brokerstatus"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 

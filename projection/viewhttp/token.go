@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/tokens"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
 // tokenTimeout is below the heartbeat, which begins the response.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 )
 
 // isMoved reports whether an import or a move brought e from a store where it has had its effects. The windows that e

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // describeEvery is how often a dispatcher corrects the stored bounds of the types that have waiting commands. A process

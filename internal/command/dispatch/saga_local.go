@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/outbox/commands"
 )

@@ -3,7 +3,7 @@ package browse
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 

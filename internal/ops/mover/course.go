@@ -8,7 +8,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 )
 

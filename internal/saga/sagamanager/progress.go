@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/saga"

@@ -3,7 +3,7 @@ package broker
 import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/brokerstatus"
 )
 
 // detachedConsumer is a subscription or inbox whose monitor has not reached the client, because a wrapper has replaced the

@@ -10,7 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/brokerstatus"
 )
 
 // logInterval is the pause between two warnings about one outage.

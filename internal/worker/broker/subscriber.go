@@ -9,8 +9,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/brokerstatus"
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 )
 
 var errNoAnswer = fmt.Errorf("the server did not answer within %v", Timeout)

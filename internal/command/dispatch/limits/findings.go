@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // Findings returns the limits that the shards cannot share, because their bounds differ. g may be nil.

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 )
 
 // Never is the wait for something that only an event can change.

@@ -3,8 +3,8 @@ package limits
 import (
 	"time"
 
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 )
 
 // The keeper of a limit holds a lease on the rows of the limit's types. The statements in this file follow

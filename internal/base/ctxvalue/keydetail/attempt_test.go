@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 )
 
 func TestResumedFunctionGetsPastItsEarlierWrites(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
 )
 
 // maxGuarded limits the transactions that an attempt remembers as guarded. It keeps the latest.

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"strconv"
 
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
 const (

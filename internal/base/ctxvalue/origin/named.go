@@ -4,7 +4,7 @@ import (
 	"context"
 	"strconv"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 )
 
 // name numbers the commands to which a request gives one name, so that none is taken for the duplicate of another.

@@ -6,7 +6,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
 )
 
 // Request is what the writes of one request take from it.

@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/ability"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // Place is where the keys of a write are stored. The zero Place stores none.
