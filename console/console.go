@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/instrument/appview"
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/base/inner"
-	"github.com/daybook-go/daybook/internal/instrument/appview"
 )
 
 // maxStops limits the due times of one call of Advance, each of which takes tens of milliseconds.

@@ -10,7 +10,7 @@ import (
 
 	"go.opentelemetry.io/otel/baggage"
 
-	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/app/instrument"
 )
 
 // Baggage is stored with every event, and clients can set it, so it is bounded.

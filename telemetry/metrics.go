@@ -17,10 +17,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/app/instrument"
+	"github.com/daybook-go/daybook/internal/app/instrument/attach"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/command/conduct"
-	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/daybook-go/daybook/internal/app/instrument/attach"
 	"github.com/daybook-go/daybook/internal/command/conduct"
-	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/telemetry"
 )
 

@@ -5,7 +5,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/instrument/attach"
+	"github.com/daybook-go/daybook/internal/app/instrument/attach"
 )
 
 // scope is the instrumentation scope of all spans and metrics.

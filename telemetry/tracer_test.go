@@ -11,8 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/instrument/attach"
+	"github.com/daybook-go/daybook/internal/app/instrument"
+	"github.com/daybook-go/daybook/internal/app/instrument/attach"
 )
 
 func tracingParts(provider trace.TracerProvider) *attach.Parts {

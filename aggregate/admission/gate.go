@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/app/instrument"
 )
 
 // Request describes a request to a [Gate].

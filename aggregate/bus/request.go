@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
-	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // sendInRequest is [Bus.Send] for the handler of a request behind the middleware of package commandhttp.

@@ -6,8 +6,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // completeToken extends the token of a successful reply to all that the handler has written or decided on, in any of its

@@ -9,11 +9,11 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
-	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // exchange is a request behind [API.Middleware], and what its handler has done.

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // reminderInterval is the time after which a route is logged again, with its new count.

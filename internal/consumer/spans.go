@@ -6,7 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/app/instrument"
 )
 
 // Spans gives handlers the spans of their events. A [Plan] embeds it, and the worker fills it before Load.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // spanText records the name and the attributes of a span.
