@@ -11,9 +11,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/edits"
 	"github.com/daybook-go/daybook/internal/app/preflight"
-	"github.com/daybook-go/daybook/internal/pg/development"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/store/development"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/projection"
 )
 

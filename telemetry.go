@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/app/instrument/attach"
 	"github.com/daybook-go/daybook/internal/app/wiring"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 

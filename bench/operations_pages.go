@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // consolePages lists each page with a text that proves it found its data. {n} is a trip in the middle of the log.

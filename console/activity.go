@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/pg/bulk"
 	"github.com/daybook-go/daybook/internal/readmodel/mirror"
+	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	projections "github.com/daybook-go/daybook/projection/admin"
 	sagas "github.com/daybook-go/daybook/saga/admin"

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 func (r *request) tenant() string { return strings.TrimSpace(r.param("tenant")) }

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/store/pagesize"
 )
 
 var errBufferClosed = errors.New("outbox: buffer closed")

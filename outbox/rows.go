@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 
 // Rows gives relays and subscriptions access to the outbox of a store. *postgres.Outbox implements it. Call

@@ -3,7 +3,7 @@ package projection
 import (
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // tableRules describes the constraints and triggers that the application has put on the tables of inline views. They must

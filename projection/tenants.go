@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // confinedHandlers returns nil unless d is a [Projection] whose handlers see one tenant, in a store that has tenants.

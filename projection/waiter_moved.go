@@ -6,8 +6,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 var arrivalSQL = `SELECT s.epoch::text, coalesce(` + tenantsql.ArrivalSQL("$1") + `, '{}') FROM {schema}.store s WHERE s.singleton`

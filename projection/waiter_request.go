@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/app/instrument/attach"
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

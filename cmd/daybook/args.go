@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/pg/bulk"
+	"github.com/daybook-go/daybook/internal/store/bulk"
 )
 
 // helpHint returns the "see --help" advice that ends a usage error.

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/pg/development"
+	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/pg/bulk"
+	"github.com/daybook-go/daybook/internal/store/bulk"
 )
 
 // planKind adapts one kind of plan to the commands that list, show and wait for plans.

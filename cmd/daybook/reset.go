@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/reset"
-	"github.com/daybook-go/daybook/internal/pg/development"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/mirror"
+	"github.com/daybook-go/daybook/internal/store/development"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 const resetHelp = `Drop a store with all its events, and the tables of its projections. This cannot

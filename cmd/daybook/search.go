@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/store/placement"
 )
 
 // searchResult is what one store has about a key.

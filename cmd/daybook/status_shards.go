@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/store/placement"
 )
 
 // shardTimeout keeps a shard that stops answering from withholding the status of the others.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/pg/blocking"
+	"github.com/daybook-go/daybook/internal/store/blocking"
 )
 
 const noAnswer = "The database does not answer. If the URL leads through a pooler, all its connections may be waiting for a lock: " +

@@ -9,8 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/pg/callertx"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/callertx"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // CallerTx returns the store's access to the transactions of daybook.Tx. It exists for package daybook.

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pg/losses"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/losses"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // lossRetry is the least time between two attempts to record a loss.

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/eventindex"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // IndexEvents indexes the log by event type and stream category, so that a read or a rebuild that selects few events

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/command/chain"
-	"github.com/daybook-go/daybook/internal/pg/inlining"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/appendsql"
+	"github.com/daybook-go/daybook/internal/store/inlining"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // maxGroupRetries limits how often a group is sent again without the appends that a view has refused. The remaining

@@ -1,8 +1,8 @@
 package postgres
 
 import (
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/pagesize"
 )
 
 // The statements that read a page of the outbox.

@@ -24,7 +24,7 @@ ORDER BY 1`)
 }
 
 // A restore without privileges leaves the database's defaults. Migrate and its script must then state exactly what the
-// migrations did. If this test fails after a new migration, add its functions to internal/pg/privileges.
+// migrations did. If this test fails after a new migration, add its functions to internal/store/privileges.
 func TestMigrateStatesThePrivilegesOfAllMigrations(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

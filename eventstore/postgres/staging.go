@@ -8,10 +8,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/ability"
-	"github.com/daybook-go/daybook/internal/pg/inlining"
+	"github.com/daybook-go/daybook/internal/store/appendsql"
+	"github.com/daybook-go/daybook/internal/store/inlining"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 

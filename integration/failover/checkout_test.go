@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	ordering "github.com/daybook-go/daybook/examples/checkout/order"
-	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )

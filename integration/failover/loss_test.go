@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
-	"github.com/daybook-go/daybook/internal/pg/losses"
+	"github.com/daybook-go/daybook/internal/store/losses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 )

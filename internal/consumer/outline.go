@@ -3,7 +3,7 @@ package consumer
 import (
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 
 // outline holds the extents in one part of the log, so that consecutive batches share a query.

@@ -3,7 +3,7 @@ package consumer
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 const (

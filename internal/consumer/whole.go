@@ -6,7 +6,7 @@ import (
 	"sort"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 
 // This file implements Spec.WholeAppends. A batch gives up the events of an append that continues after it, and the next

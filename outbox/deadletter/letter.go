@@ -6,7 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/bulk"
+	"github.com/daybook-go/daybook/internal/store/bulk"
 )
 
 // State is the state of a dead letter.

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/pg/privileges"
+	"github.com/daybook-go/daybook/internal/store/privileges"
 )
 
 // grantSubject is the subject of the finding about the queue's tables.

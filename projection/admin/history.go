@@ -12,10 +12,10 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/pg/bulk"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+	"github.com/daybook-go/daybook/internal/store/bulk"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // As returns a copy of p that records an actor and a reason, of at most 200 and 4,000 bytes, with each change. The

@@ -14,9 +14,9 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/bulk"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/saga/store"
+	"github.com/daybook-go/daybook/internal/store/bulk"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Page is one page of [List].

@@ -11,8 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/bulk"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/bulk"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Stuck instances are found in stages. Each stage uses an index or the outbox to find the candidates for one kind of

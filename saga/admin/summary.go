@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/bulk"
+	"github.com/daybook-go/daybook/internal/store/bulk"
 )
 
 // Summary describes one instance in the result of [List] or [Summarize].

@@ -13,12 +13,12 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // maxFiltered is the largest number of subjects for which the database filters payloads. The cost of filtering grows

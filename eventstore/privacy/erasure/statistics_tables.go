@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/base/control"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
 )
 
 // byOperation groups stored subjects by the kind of their erasure.

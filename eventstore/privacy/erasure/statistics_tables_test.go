@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
 )
 
 var (

@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/placement"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/placement"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // splitSubject reverses [Request.key], whose result is in r.Subject.

@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/development"
+	"github.com/daybook-go/daybook/internal/store/development"
 )
 
 // auditShapes reports the stored events that this release cannot read in full. The start-up check tolerates them after

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // tenancyMisfit is the error of a store whose data contradicts Config.Tenants.

@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/pg/development"
-	"github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/store/development"
+	"github.com/daybook-go/daybook/internal/store/schema"
 )
 
 // BeforeUpgrade refuses a release that needs a change of its code, before the store's schema is upgraded. Afterwards the

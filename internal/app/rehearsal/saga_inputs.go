@@ -7,8 +7,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 type bufferedInput struct {

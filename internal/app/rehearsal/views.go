@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // projections rehearses one view at a time, so that memory holds the rows of one.

@@ -16,8 +16,8 @@ import (
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/conduct"
-	"github.com/daybook-go/daybook/internal/pg/inlining"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/inlining"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Setup holds the choices of one process that speed-ups depend on.

@@ -14,7 +14,7 @@ var bypassesHooks = regexp.MustCompile(`\b(pgx|pgconn)\.Connect(Config|WithOptio
 // hookCallers lists the files that may do so, with the reason.
 var hookCallers = map[string]string{
 	"aggregate/commandhttp/exchange_writer.go": "hijacks a connection of HTTP",
-	"internal/pg/pgsql/detach.go":              "calls BeforeClose itself",
+	"internal/store/pgsql/detach.go":           "calls BeforeClose itself",
 	"internal/worker/service/conn.go":          "calls BeforeClose itself, once an abandoned handler has returned",
 }
 
@@ -29,7 +29,7 @@ func TestEveryConnectionRunsThePoolsHooks(t *testing.T) {
 		if call := bypassesHooks.FindString(text); call != "" {
 			delete(unused, name)
 			if hookCallers[name] == "" {
-				t.Errorf("%s has %s, which skips hooks of the pool: use WithConn, Connect or Detach of internal/pg/pgsql", name, call)
+				t.Errorf("%s has %s, which skips hooks of the pool: use WithConn, Connect or Detach of internal/store/pgsql", name, call)
 			}
 		}
 	}

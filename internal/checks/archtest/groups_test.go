@@ -56,7 +56,7 @@ func TestCheckGroupFindsFaults(t *testing.T) {
 		"must not import eventstore/postgres":     imports("internal/worker/lease", "eventstore/postgres"),
 		"must not import internal/ops/overview":   imports("internal/worker/lease", "internal/ops/overview"),
 		"must not import internal/app/wiring":     imports("internal/ops/browse", "internal/app/wiring"),
-		"must not import internal/worker/service": imports("internal/pg/pgsql", "internal/worker/service"),
+		"must not import internal/worker/service": imports("internal/store/pgsql", "internal/worker/service"),
 		"must not depend on pgx":                  {ImportPath: module + "internal/command/chain", Deps: []string{pgx}},
 		"must not depend on internal/ops/browse":  {ImportPath: module + "projection", Deps: []string{module + "internal/ops/browse"}},
 		"must not depend on internal/app/wiring":  {ImportPath: module + "projection", Deps: []string{module + "internal/app/wiring"}},

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
 )
 
 // tableRule says how a package may use the tables of other packages. The inventory names the owners. Each field is a
@@ -52,22 +52,22 @@ var tableRules = map[string]tableRule{
 		reads: "erasures outcomes store streams",
 		calls: "ensure_ranges import_tenant_part import_tenant_rows", // a move copies a tenant's rows of many tables, and makes room for its commands
 	},
-	"internal/pg/tenantsql": {
+	"internal/store/tenantsql": {
 		reads: "events store",
 		calls: "check_tenant_return enable_tenants freeze_tenant note_tenant_change resume_tenant_timers store_arrived_work", // their writes must commit with the change of state
 	},
-	"internal/pg/losses": {
+	"internal/store/losses": {
 		reads:   "findings store",
 		inserts: "findings", // the store sees a loss, and lies below the owner; the rows belong to no program
 	},
-	"internal/pg/placement": {
+	"internal/store/placement": {
 		reads: "tenants",
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
 	},
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
-	"internal/pg/eventlog":          {reads: "deleted_events events outbox outbox_topics outcome_turn outcomes shapes store streams"},
+	"internal/store/eventlog":       {reads: "deleted_events events outbox outbox_topics outcome_turn outcomes shapes store streams"},
 	"internal/flow":                 {reads: "saga_commands"},
-	"internal/pg/tagsql":            {reads: "events store tagged_types"},
+	"internal/store/tagsql":         {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
 	"internal/ops/overview":         {reads: "operations placements saga_commands saga_names sagas shard shard_members tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
@@ -110,7 +110,7 @@ func TestTablesHaveOneWriter(t *testing.T) {
 	maps.DeleteFunc(files, func(name, _ string) bool { // these programs seed and inspect their own databases
 		return within(name, "bench") || within(name, "integration") || within(name, "examples")
 	})
-	maps.DeleteFunc(files, func(name, _ string) bool { return within(name, "internal/pg/schema") }) // it names every table, and erasure reads those that have a Search
+	maps.DeleteFunc(files, func(name, _ string) bool { return within(name, "internal/store/schema") }) // it names every table, and erasure reads those that have a Search
 	owners := map[string]string{}
 	for _, table := range inventory.Tables() {
 		owners[table.Name] = table.Owner
@@ -139,7 +139,7 @@ func checkTables(texts map[string][]string, owners map[string]string, rules map[
 	}
 	for _, table := range store.tables {
 		if owners[table] == "" {
-			fault("table %s has no owner: declare it in internal/pg/schema", table)
+			fault("table %s has no owner: declare it in internal/store/schema", table)
 		}
 	}
 	for file, all := range texts {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/pg/callertx"
+	"github.com/daybook-go/daybook/internal/store/callertx"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 

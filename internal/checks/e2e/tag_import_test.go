@@ -21,7 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
-	"github.com/daybook-go/daybook/internal/pg/tagsql"
+	"github.com/daybook-go/daybook/internal/store/tagsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"

@@ -3,7 +3,7 @@ package operations
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/store/schema"
 )
 
 // noteCopies are the columns in which the fixture leaves the notes of the account doomed.

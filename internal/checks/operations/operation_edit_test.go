@@ -3,7 +3,7 @@ package operations
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/pg/development"
+	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/fair"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 
 var errClaimLost = errors.New("commands: another process has taken over a claim")

@@ -18,8 +18,8 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/watch"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // Operation implements [commands.Queue.Operation].

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/keyed"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/validation"
-	"github.com/daybook-go/daybook/internal/pg/callertx"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/callertx"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // firstOperation returns the operation of a command that has failed validation with invalid, if [Queue.Enqueue] has accepted

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 var (

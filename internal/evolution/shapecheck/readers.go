@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Reader says which events a view, projection, saga, reactor or topic receives. It selects them as an eventstore.Route

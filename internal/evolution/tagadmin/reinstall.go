@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/tagsql"
+	"github.com/daybook-go/daybook/internal/store/tagsql"
 )
 
 // Reinstall replaces the tags and unique keys of the writers' event types with those that they declare, computes them for

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // MaxOwners is the most tenants that [Reader.SagaOwners] and [Reader.StreamOwners] return.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/pg/losses"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/mirror"
+	"github.com/daybook-go/daybook/internal/store/losses"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // CommitsLost is the code of the finding that a failover or a restore has lost commits. Its subject names the loss.

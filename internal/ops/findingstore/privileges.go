@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/privileges"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/privileges"
 )
 
 // The codes of the findings that a role has more or fewer privileges than Daybook states.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // RecordStart records that the release has passed the checks of a start.

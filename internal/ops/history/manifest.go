@@ -13,8 +13,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/input"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/readmodel/eventtable"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 
 const format = 1

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/placement"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/placement"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 const maxRounds = 5

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // LogEarlyAnswers warns of the answers in an adopted store that wait for the start of their instance. An adoption copies

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pg/blocking"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/store/blocking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/pg/blocking"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/blocking"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // poolPatience is how long a reading waits for a connection of its pool, before it looks for locks on a spare one.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pg/blocking"
+	"github.com/daybook-go/daybook/internal/store/blocking"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Lease is how long a process uses cached keys without checking for erasures. All releases must agree on it.

@@ -3,8 +3,8 @@ package versions
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // ReadTenantUpgrade reports whether a store with tenants, or one of the named projections in it, is as a release before 1.0

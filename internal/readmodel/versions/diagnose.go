@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 

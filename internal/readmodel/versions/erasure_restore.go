@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/pg/losses"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/losses"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // ErasureStage is an SQL condition for the erasures e that have not reached a stage.

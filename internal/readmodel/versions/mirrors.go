@@ -9,8 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/mirror"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // MirrorKind stands for the kind of a consumer in the entries of [CarriedSQL] that name a mirror.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // MergeGuard keeps a running view from keying the streams of two categories by their IDs. The checks of Migrate find the

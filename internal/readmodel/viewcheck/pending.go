@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/diagnostic"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/diagnostic"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Pending is an unfinished request of [SubmitRebuild].

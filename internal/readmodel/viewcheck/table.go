@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // Table describes a view's table. Its statements use the alias x for the stored row.

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/inlining"
+	"github.com/daybook-go/daybook/internal/store/inlining"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 

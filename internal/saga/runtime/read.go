@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/saga/store"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Reading is a decoded instance, as it was stored at one moment.

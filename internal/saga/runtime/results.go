@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/saga/store"
+	"github.com/daybook-go/daybook/internal/store/pagesize"
 )
 
 // resultTimeout is how long a transaction of a [resultReceiver] may take before dispatchers send replies instead.

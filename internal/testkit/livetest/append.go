@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/pg/callertx"
-	"github.com/daybook-go/daybook/internal/pg/inlining"
+	"github.com/daybook-go/daybook/internal/store/callertx"
+	"github.com/daybook-go/daybook/internal/store/inlining"
 )
 
 // InlineFunc is an inline handler of all events, for the field Inline of postgres.Config. It runs in the transaction of

@@ -3,7 +3,7 @@ package livetest
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // WantPlainOwner checks that db connects as the owner of its database and store, who is neither a superuser nor a member

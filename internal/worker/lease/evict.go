@@ -3,8 +3,8 @@ package lease
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/pg/diagnostic"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/diagnostic"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

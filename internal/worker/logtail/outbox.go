@@ -6,7 +6,7 @@ import (
 	"sort"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/store/pagesize"
 )
 
 // The buffer holds at most maxRows outbox rows, and pagesize.Bytes of their messages.

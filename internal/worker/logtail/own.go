@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/store/pagesize"
 )
 
 // Limits of the commits that a buffer remembers. The age is limited because a deletion may remove their rows.

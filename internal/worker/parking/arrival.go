@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Tenant changes the blocked keys of one tenant during its move. Unless a method says otherwise, the caller fences the

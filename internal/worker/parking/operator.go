@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Discard closes a dead letter as discarded and lets its key continue. It changes nothing and reports false if the

@@ -1,6 +1,6 @@
 package parking
 
-import "github.com/daybook-go/daybook/internal/pg/eventlog"
+import "github.com/daybook-go/daybook/internal/store/eventlog"
 
 // This file has the questions that other packages ask about blocked keys inside their own statements. The arguments of
 // the functions are SQL expressions, never values.

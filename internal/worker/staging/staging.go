@@ -10,7 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
-	"github.com/daybook-go/daybook/internal/pg/inlining"
+	"github.com/daybook-go/daybook/internal/store/inlining"
 )
 
 // Executor executes staged commands.

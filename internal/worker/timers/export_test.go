@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // The planner settings that precede the runner's statements.

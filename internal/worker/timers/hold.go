@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // HeldOffset is added to the due time of a timer that [Hold] has hidden. The sum is stored, like that of [PausedOffset].

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/pg/rowswap"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/store/rowswap"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
 // UniqueIn returns the columns of the state that the result of [rowswap.IndexesSQL] may mention.

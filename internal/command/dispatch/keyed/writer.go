@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/groupcommit"
 	"github.com/daybook-go/daybook/internal/messaging/messagesql"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 const (

@@ -3,7 +3,7 @@ package queue
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 
 // boundStep is the number of positions that share one text of addSQL. It is below the default size of a table partition.

@@ -1,6 +1,6 @@
 package queue
 
-import "github.com/daybook-go/daybook/internal/pg/tenantsql"
+import "github.com/daybook-go/daybook/internal/store/tenantsql"
 
 // This file has the SQL with which other packages ask about single commands and keys. It needs no lock and no [Clock].
 

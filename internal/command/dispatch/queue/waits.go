@@ -6,9 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/bulk"
-	"github.com/daybook-go/daybook/internal/pg/diagnostic"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/store/bulk"
+	"github.com/daybook-go/daybook/internal/store/diagnostic"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
 // Waits summarizes the queue.
