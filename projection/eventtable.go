@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/readmodel/eventtable"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/eventtable"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 )
 
 // eventTable is installed, rebuilt and switched like a [Projection] with Tables, but receives events of every type.

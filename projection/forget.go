@@ -13,8 +13,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/handlertx"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 )
 
 // erasureOf returns the method by which d erases personal data, or "" if it reads no personal fields.

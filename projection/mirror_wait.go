@@ -13,11 +13,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/readmodel/mirror"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/mapping"
+	"github.com/daybook-go/daybook/internal/projection/mirror"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/demand"
-	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // WaitFor blocks until the target has the write that returned token. It returns immediately for the zero token. pool must

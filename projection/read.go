@@ -11,10 +11,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
+	"github.com/daybook-go/daybook/internal/projection/handlertx"
+	"github.com/daybook-go/daybook/internal/projection/mapping"
+	"github.com/daybook-go/daybook/internal/projection/wire"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
-	"github.com/daybook-go/daybook/projection/internal/mapping"
-	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 // Querier runs SQL queries. *pgxpool.Pool, *pgx.Conn and pgx.Tx implement it.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/internal/projection/mapping"
 )
 
 // maxReadTables bounds the cache for a program that makes views at run time, such as one for each schema.

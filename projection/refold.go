@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
-	"github.com/daybook-go/daybook/projection/internal/wire"
+	"github.com/daybook-go/daybook/internal/projection/viewcheck"
+	"github.com/daybook-go/daybook/internal/projection/wire"
 )
 
 // refoldedRows holds the rows that a repair or a rebuild with a scope recomputes. It implements [viewcheck.Part].

@@ -1,6 +1,6 @@
 package projection
 
-import "github.com/daybook-go/daybook/projection/internal/mapping"
+import "github.com/daybook-go/daybook/internal/projection/mapping"
 
 // These methods give the tests the core of a view. In the library, every program would compile them for each view.
 

@@ -3,8 +3,8 @@ package projection
 import (
 	"reflect"
 
-	"github.com/daybook-go/daybook/projection/internal/mapping"
-	"github.com/daybook-go/daybook/projection/internal/wire"
+	"github.com/daybook-go/daybook/internal/projection/mapping"
+	"github.com/daybook-go/daybook/internal/projection/wire"
 )
 
 // rowKey identifies a row of a view. tenant is empty unless the table is [mapping.Table.PerTenant].

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/projection/internal/wire"
+	"github.com/daybook-go/daybook/internal/projection/wire"
 )
 
 // Some collections allow no shortcut, so each fold of their row takes longer as they grow. A view reports that once a

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"reflect"
 
-	"github.com/daybook-go/daybook/projection/internal/mapping"
-	"github.com/daybook-go/daybook/projection/internal/wire"
+	"github.com/daybook-go/daybook/internal/projection/mapping"
+	"github.com/daybook-go/daybook/internal/projection/wire"
 )
 
 // uniqueValues is the part of a stored row that the application's unique indexes cover.

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
+	"github.com/daybook-go/daybook/internal/projection/standby"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
-	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // WaitForRequest is [Waiter.WaitFor] for the Consistency-Token of the request that ctx belongs to, in a route of package

@@ -2,10 +2,10 @@ package projection
 
 import (
 	"github.com/daybook-go/daybook/internal/base/control"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/standby"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"
-	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // waitProgressSQL returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4). The

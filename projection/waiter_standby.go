@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/daybook-go/daybook/internal/projection/standby"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
-	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // polledServer describes the server that answered a wait's latest poll.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/projection/watch"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/progress"
-	"github.com/daybook-go/daybook/projection/internal/watch"
 )
 
 // Problems returns an error for each key whose row is not being kept up to date.

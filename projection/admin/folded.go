@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 

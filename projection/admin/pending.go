@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
-	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+	"github.com/daybook-go/daybook/internal/projection/versions"
+	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 )
 
 // PendingRebuild is an unfinished rebuild with a [Scope].

@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
+	"github.com/daybook-go/daybook/internal/projection/handlertx"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

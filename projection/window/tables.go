@@ -11,12 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/mapping"
+	"github.com/daybook-go/daybook/internal/projection/versions"
+	"github.com/daybook-go/daybook/internal/projection/wire"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/projection/internal/mapping"
-	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 const lateSuffix, clockTable = "_late", versions.WindowClock

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 )
 
 // retrySwitches clears the stored error of each failed version switch. Otherwise WaitIdle could report an old failure

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/app/wiring"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
-	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
+	"github.com/daybook-go/daybook/internal/projection/versions"
+	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 )
 
 // checkDeclarations refuses each projection that needs a declaration because of what the store holds.

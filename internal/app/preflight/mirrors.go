@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/readmodel/mirror"
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/mirror"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/projection"
 )
 

@@ -3,7 +3,7 @@ package wiring
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/readmodel/versions"
+	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

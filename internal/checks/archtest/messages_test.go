@@ -29,8 +29,8 @@ var messageReaders = map[string]string{
 
 	"internal/worker/report/Classify":        "PostgreSQL has no field for the object of a missing privilege or relation",
 	"internal/worker/lease/IsOutdated":       "the schemas of all releases raise DB006 for several causes",
-	"projection/internal/mapping/Explain":    "finds its own marker: a plain query can only raise an error by a failed cast",
-	"projection/internal/standby/isOutdated": "finds its own marker: a plain query can only raise an error by a failed cast",
+	"internal/projection/mapping/Explain":    "finds its own marker: a plain query can only raise an error by a failed cast",
+	"internal/projection/standby/isOutdated": "finds its own marker: a plain query can only raise an error by a failed cast",
 
 	"internal/messaging/subscribe/WithCause": "Watermill passes on the errors of any broker as text",
 	"outbox/jetstream/request":               "NATS names the denied subject only in the text",

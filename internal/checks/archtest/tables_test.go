@@ -43,7 +43,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
-	"internal/readmodel/mirror": {reads: "projection_versions tenants"},
+	"internal/projection/mirror": {reads: "projection_versions tenants"},
 	"internal/testkit/pgtest": {
 		writes: "store",                   // a copy of a template needs only this step of SetEpoch
 		calls:  "hold_tenants keep_epoch", // its triggers
@@ -79,9 +79,9 @@ var tableRules = map[string]tableRule{
 	"internal/testkit/trickletest":  {reads: "events outbox sagas segments store"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "consumers letters migrations operations outbox queued_commands saga_commands saga_drops saga_history saga_inputs saga_names sagas"},
-	"internal/readmodel/versions":   {reads: "consumers erasures migrations outbox parked projection_checks segments subject_keys tenants", calls: "repeat_statistics"}, // it must commit with OnForget
+	"internal/projection/versions":  {reads: "consumers erasures migrations outbox parked projection_checks segments subject_keys tenants", calls: "repeat_statistics"}, // it must commit with OnForget
 	"internal/app/rehearsal":        {reads: "stream_snapshots"},
-	"internal/readmodel/viewcheck":  {reads: "projection_actions"},
+	"internal/projection/viewcheck": {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
 	"outbox":                        {reads: "store"},
 	"internal/messaging/messagesql": {
@@ -92,9 +92,9 @@ var tableRules = map[string]tableRule{
 	"outbox/commands":                 {reads: "outbox outcomes saga_commands saga_names sagas store"},
 	"outbox/deadletter":               {reads: "letter_actions letters redrive_items redrives saga_names"},
 	"projection":                      {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
-	"projection/internal/watch":       {reads: "consumers parked projection_pending projection_versions segments streams"},
+	"internal/projection/watch":       {reads: "consumers parked projection_pending projection_versions segments streams"},
 	"projection/admin":                {reads: "projection_checks"},
-	"projection/internal/standby":     {reads: "epochs"},
+	"internal/projection/standby":     {reads: "epochs"},
 	"saga/admin":                      {reads: "operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas timers"},
 	"internal/saga/store":             {reads: "events operations outcomes parked timers"},
 	"saga/sagatest": {

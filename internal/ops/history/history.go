@@ -23,7 +23,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
-	"github.com/daybook-go/daybook/internal/readmodel/eventtable"
+	"github.com/daybook-go/daybook/internal/projection/eventtable"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/input"
-	"github.com/daybook-go/daybook/internal/readmodel/eventtable"
+	"github.com/daybook-go/daybook/internal/projection/eventtable"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 

@@ -2,7 +2,7 @@ package schema
 
 const (
 	registryOwner = "internal/worker/registry"
-	versionsOwner = "internal/readmodel/versions"
+	versionsOwner = "internal/projection/versions"
 )
 
 var (
@@ -74,7 +74,7 @@ var consumerTables = []Table{
 		Treatments: Treatments{Forget: noValues, DeleteStream: deleted, DeleteTenant: deleted, Move: {Action: Awaited}},
 	},
 	{
-		Name: "mirror_marks", Owner: "internal/readmodel/mirror", Worker: readWrite,
+		Name: "mirror_marks", Owner: "internal/projection/mirror", Worker: readWrite,
 		Reader:     "SELECT (id, mirror, state, tenant, changed_at, consumer, copied, sent_at, failing_since)",
 		TenantRows: inTenantColumn,
 		Columns:    Columns{Identifier: "tenant key", Label: "mirror state consumer"},
@@ -87,7 +87,7 @@ var consumerTables = []Table{
 		},
 	},
 	{
-		Name: "projection_checks", Owner: "internal/readmodel/viewcheck", Worker: readWrite,
+		Name: "projection_checks", Owner: "internal/projection/viewcheck", Worker: readWrite,
 		Shared:      "a check covers a whole view",
 		Columns:     Columns{Payload: "report", ErrorText: "error", Identifier: "repair_key", Label: "consumer scope rebuilt"},
 		NotSearched: "Forget removes all reports",
