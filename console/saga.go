@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

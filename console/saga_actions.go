@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

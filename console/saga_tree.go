@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

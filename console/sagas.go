@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // AfterOption is an option of [After]. Create one with [KeyedBy], [KeepFirst], [HoldSecond], [CountFrom] or [Spread].

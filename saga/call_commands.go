@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/evolution/stored"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // prepareCall makes c the command of a call with the given state, and returns its description. It gets the idempotency

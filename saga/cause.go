@@ -1,6 +1,6 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import "github.com/daybook-go/daybook/internal/saga/flow"
 
 // Cause says why an instance compensates. It has no error texts, so a customer may see it.
 type Cause struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // CodeFailed is the code that OnRefusal and OnItemRefusal get for a child that gives up after a fault.

@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/sagatest"

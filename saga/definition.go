@@ -3,7 +3,7 @@ package saga
 import (
 	"regexp"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Definition is a saga that an App can run. [Define], [After], [NewReactor] and [CallOn] return one. It is

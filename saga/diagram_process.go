@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // answerNames lists the event types that report outcome o for a step, in sorted order.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Flow is a saga written as a state machine, for loops and branches that a [Process] cannot express. Each reaction is a

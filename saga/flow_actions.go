@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // onAction applies an operator's action. An action that names no command applies to the one that is stuck.

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // ReactCall declares a function that the reactions of a [Flow] can call by name, with [Effects.Call], and the reaction to

@@ -3,7 +3,7 @@ package saga
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // A flow ends at once, although the commands of its last reaction have yet to run. If one of them fails, the instance is

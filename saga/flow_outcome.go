@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // A flow does not declare why it compensates. The cause is therefore the input whose reaction sends the first undo, or ends

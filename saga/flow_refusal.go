@@ -2,7 +2,7 @@ package saga
 
 import (
 	"github.com/daybook-go/daybook/internal/command/refusals"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // weighReply returns the reply that a flow receives for an awaited command. ReplyRefused promises that nothing needs an

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // The step of a name follows its latest command or undo. The functions in this file give each other one that still

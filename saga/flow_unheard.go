@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/daybook-go/daybook/internal/command/refusals"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // A flow can give up with an effect left: it has sent no undo for a command, the command succeeds too late for any

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // The functions in this file handle a late reply (see [flow.CodeLate]), and late successes that no undo resolves.

@@ -3,7 +3,7 @@ package saga
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // An undo that is sent while its step is in progress lacks the step's answer, such as the ID of a payment. The functions

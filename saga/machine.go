@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // reader is the part that machines share with reactors: the identity of a definition, and the events that it reads.

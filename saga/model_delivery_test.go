@@ -4,7 +4,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/command/refusals"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // deliver delivers a random message in flight. Some messages are delivered twice.

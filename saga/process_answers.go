@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // The functions in this file take an event to the step, item or child that it answers. An answer whose item or child the

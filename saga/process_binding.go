@@ -2,7 +2,7 @@ package saga
 
 import (
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // binding adapts the steps of a [Child] to one of its items. A bound step has its stored name, and its functions take

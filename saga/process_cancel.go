@@ -3,7 +3,7 @@ package saga
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // onCancel applies an operator's cancellation.

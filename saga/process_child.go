@@ -3,7 +3,7 @@ package saga
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // A child runs on the same transitions as its process. While one of them works on a child, transition.seq has the child's

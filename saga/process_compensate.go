@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Prefixes of a Process's keys in Instance.Extra. A step name follows each. They are stored, and must not change.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 func (p Process[S]) define() *definition {

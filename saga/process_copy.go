@@ -4,7 +4,7 @@ import (
 	"maps"
 
 	"github.com/daybook-go/daybook/internal/evolution/stored"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Copy implements [flow.Copier].

@@ -3,7 +3,7 @@ package saga
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // expiredExtra plus the name of a step holds the time of its DeadlineAt in Instance.Extra, if that had passed when the step

@@ -10,8 +10,8 @@ import (
 	"unicode"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // MaxItems is the largest number of items that [Step.Each] may return. The progress of all items is written at each

@@ -1,6 +1,6 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import "github.com/daybook-go/daybook/internal/saga/flow"
 
 // Encode also records which steps lack the result of their call, for readers without the definition.
 func (m *processMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {

@@ -3,7 +3,7 @@ package saga
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // finish sends the final command. If there is none, or it has already been executed, finish ends the instance.

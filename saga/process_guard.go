@@ -3,7 +3,7 @@ package saga
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Guarded implements [flow.Guardable].

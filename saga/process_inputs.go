@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // transition applies one input to an instance of a Process.

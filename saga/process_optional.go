@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // The codes that OnRefusal and OnItemRefusal get for an optional step or item that is left out although its handler has

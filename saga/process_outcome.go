@@ -1,6 +1,6 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import "github.com/daybook-go/daybook/internal/saga/flow"
 
 // reportEnd records how a step has ended, unless it was given up before. A step that is in progress when compensation
 // starts has no end of its own, nor has a child. Call it before changing the state of the step or the instance.

@@ -1,6 +1,6 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import "github.com/daybook-go/daybook/internal/saga/flow"
 
 // A step can be undone before the saga has heard what its command did. If that command only appends, the undo must run
 // exactly if it had an effect, and only once. The first undo is therefore a [flow.Probe], and the functions in this file

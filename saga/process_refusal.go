@@ -3,7 +3,7 @@ package saga
 import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/refusals"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // refusedExtra plus the name of a step is set in Instance.Extra while the step is undone after its refusal. The value

@@ -1,6 +1,6 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import "github.com/daybook-go/daybook/internal/saga/flow"
 
 // RetryOf implements [flow.RetryPolicies].
 func (m *processMachine) RetryOf(i *flow.Instance, o flow.Origin) flow.Retry {

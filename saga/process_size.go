@@ -3,7 +3,7 @@ package saga
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // maxStoredSteps limits the progress of an instance with a [Child], because each reaction reads and writes all of it.

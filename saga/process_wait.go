@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // untilTimer is the suffix of the timer that ends a pause. It is stored.

@@ -3,7 +3,7 @@ package saga
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // A step that an event has ended stores only the event's type, which may look like the text of a reply.

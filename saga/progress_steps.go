@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // progress describes the steps of an instance. timers has the due times of its timers.

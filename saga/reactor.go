@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // NewReactor defines a stateless saga that sends commands in reaction to events, once per event. This is also known as

@@ -3,7 +3,7 @@ package saga
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // refusalMeaning says what becomes of a reactor's refused command. The zero value holds it too.

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // routeCollector is implemented by every kind of machine.

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // secondStart says what becomes of a start event whose key is taken. The zero value holds it too.

@@ -1,6 +1,6 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import "github.com/daybook-go/daybook/internal/saga/flow"
 
 // FromNow makes a new saga or reactor ignore the events that exist when it is installed. It processes every event that
 // is committed after App.Migrate returns. To guarantee this, Migrate waits up to 30 s for open transactions that have

@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Never returns a time that does not come. Return it from [Step.DeadlineAt] or [CountFrom] for something that does not

@@ -3,7 +3,7 @@ package commands
 import (
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // These codes appear in Operation.Code and Reply.Code. The last five, and [CodeSagaOver], are refusals; the others are

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // AttemptCount counts the attempts of a step or of its compensation. It is zero unless one is known to have failed.

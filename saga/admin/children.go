@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // childrenAround returns the children that have started and contain a stored step, innermost first.

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 )

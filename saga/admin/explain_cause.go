@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Cause says why an instance began to compensate. Its texts are safe for a terminal.

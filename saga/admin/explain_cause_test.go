@@ -3,7 +3,7 @@ package admin
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 func TestStoredOutcomeDecidesTheCause(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // sentenceCommands bounds the commands named in one sentence.

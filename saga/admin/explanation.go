@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // The values of [Explanation.Reason] and [Problem.Reason]. All but ReasonRetrying mean that the instance is stuck.

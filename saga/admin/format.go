@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // sanitize shortens stored text and makes it safe for a terminal.

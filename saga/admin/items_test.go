@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // There are more items than an explanation lists timers, or searches the outbox for.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"

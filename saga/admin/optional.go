@@ -1,6 +1,6 @@
 package admin
 
-import "github.com/daybook-go/daybook/internal/flow"
+import "github.com/daybook-go/daybook/internal/saga/flow"
 
 // whyLeftOut returns the value of [StepInfo.LeftOut] for a step or item.
 func (r *inspection) whyLeftOut(step string) string {

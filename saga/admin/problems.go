@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Call represents a call of a function in [Scenario.ThenSends]. It is the name of a step, such as "charge", or that

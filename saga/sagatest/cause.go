@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // inferCause is the [causeFinder] of an event whose test does not name a cause. An event that has a key or starts an

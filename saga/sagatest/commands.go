@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/validation"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )

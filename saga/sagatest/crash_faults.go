@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/store"

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga/admin"

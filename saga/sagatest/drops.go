@@ -3,7 +3,7 @@ package sagatest
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // FailOnDrops makes the scenario fail if the saga drops an answer for an item that it does not run. By default it only

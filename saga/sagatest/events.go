@@ -3,7 +3,7 @@ package sagatest
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // routedEvent is an event, with the ways in which it can reach an instance.

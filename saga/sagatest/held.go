@@ -3,7 +3,7 @@ package sagatest
 import (
 	gocmp "github.com/google/go-cmp/cmp"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 )
 

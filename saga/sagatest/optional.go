@@ -3,7 +3,7 @@ package sagatest
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // ThenLeftOut checks that exactly these optional steps and items have been left out so far, in any order. An item is

@@ -1,7 +1,7 @@
 package sagatest
 
 import (
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 	"github.com/daybook-go/daybook/saga"
 )

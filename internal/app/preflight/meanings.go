@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga"
 )
 

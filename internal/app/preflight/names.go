@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga/admin"
 )

@@ -8,8 +8,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/evolution/names"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/saga"
 )
 

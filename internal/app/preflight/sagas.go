@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 	"github.com/daybook-go/daybook/saga"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 )

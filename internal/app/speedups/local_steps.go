@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/conduct"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // CheckPersonal reports invalid privacy tags, and events, saga states and commands that would store a personal field of

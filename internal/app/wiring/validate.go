@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Validate returns the mistakes of single registrations, and those that show only when all are known.

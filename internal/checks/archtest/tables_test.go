@@ -66,7 +66,7 @@ var tableRules = map[string]tableRule{
 	},
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
 	"internal/store/eventlog":       {reads: "deleted_events events outbox outbox_topics outcome_turn outcomes shapes store streams"},
-	"internal/flow":                 {reads: "saga_commands"},
+	"internal/saga/flow":            {reads: "saga_commands"},
 	"internal/store/tagsql":         {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
 	"internal/ops/overview":         {reads: "operations placements saga_commands saga_names sagas shard shard_members tenant_moves tenants"},

@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/commands"

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/refusals"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 

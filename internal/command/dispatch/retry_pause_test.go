@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // HandleCalls registers the functions that saga definitions declare with saga.Call and saga.CallOn as handlers on b.

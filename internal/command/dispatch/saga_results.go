@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 var _ flow.ResultChecker = (*SagaSender)(nil)

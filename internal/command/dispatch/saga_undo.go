@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 const (

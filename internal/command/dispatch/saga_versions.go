@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 

@@ -1,7 +1,7 @@
 package shapecheck
 
 import (
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/timers"

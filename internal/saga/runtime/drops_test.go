@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 func TestLogOfDropsIsBounded(t *testing.T) {

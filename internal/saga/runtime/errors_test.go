@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 func TestErrorsNameTheirInstanceOnce(t *testing.T) {

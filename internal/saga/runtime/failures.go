@@ -3,7 +3,7 @@ package runtime
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // reportsFailures reports whether the input is the reply to a command that had failed attempts.

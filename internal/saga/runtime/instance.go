@@ -13,8 +13,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/app/instrument"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // spanText records the name and the attributes of a span.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/service"

@@ -17,8 +17,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/retry"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // saltOf returns the [flow.Ref.Salt] of a run that an event starts. A handler passes the ID of its command to a provider,

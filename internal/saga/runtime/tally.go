@@ -3,7 +3,7 @@ package runtime
 import (
 	"errors"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 

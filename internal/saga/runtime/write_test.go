@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )

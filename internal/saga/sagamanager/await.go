@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/store/pgsql"

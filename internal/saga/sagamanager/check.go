@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/saga"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"

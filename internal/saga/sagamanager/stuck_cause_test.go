@@ -3,7 +3,7 @@ package sagamanager
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 

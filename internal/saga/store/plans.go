@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"

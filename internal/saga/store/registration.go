@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"

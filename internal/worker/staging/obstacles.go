@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // Obstacle is something that turns the local steps of a saga off.
