@@ -3,7 +3,7 @@ package integration_test
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 func TestNamesAreStable(t *testing.T) {

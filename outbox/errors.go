@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // PublishError reports that the broker did not accept a message. The relay keeps retrying, and reports the error

@@ -7,8 +7,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/app/instrument"
-	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // maxBatchBytes limits the payloads of one call of Publish, unless it has a single message.

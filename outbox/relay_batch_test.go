@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 // callBroker passes the messages of each call to a function.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 func TestOnlyActivePartitionsNeedCheckpointRows(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"iter"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // View defines a read model with one row per key, computed by pure folds. For each batch of events, the rows are

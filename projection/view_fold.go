@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/projection/wire"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // A row is normalized after each event, so that a fold cannot tell where a batch has begun. A fold can change any element

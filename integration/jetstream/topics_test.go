@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 func TestTopics(t *testing.T) {

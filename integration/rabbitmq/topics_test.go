@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/integration/internal/topictest"
-	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 func TestTopics(t *testing.T) {

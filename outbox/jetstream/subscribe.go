@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 // Subscribe implements [broker.Driver]. It does not use watermill-nats v2.1.3, which panics if a subscription ends

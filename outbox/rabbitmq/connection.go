@@ -11,7 +11,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 // connection has one channel in confirm mode. Only one caller uses it at a time, so an error belongs to that caller's

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // changes is the result of a run. No row is in both put and removed.

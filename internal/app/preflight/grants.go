@@ -11,11 +11,11 @@ import (
 
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/privileges"
 	"github.com/daybook-go/daybook/internal/store/schema"
-	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 // checkGrants refuses the first start of a release whose role lacks a privilege. It precedes the other checks, whose

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 // brokerFindings reports the broker settings under which an inbox can lose messages. It is an audit, so that a process

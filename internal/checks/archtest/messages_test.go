@@ -21,9 +21,9 @@ var messageReaders = map[string]string{
 	"internal/worker/lease/logText":       "keeps the prefix of a redacted error for the log",
 	"internal/saga/runtime/instanceError": "avoids a double prefix; a marker type would change the stored fingerprints of dead letters",
 
-	"stopCause":                     "signal.NotifyContext exports no type for its cause",
-	"internal/consumer/tooLarge":    "pgx has no type for it",
-	"internal/consumer/unencodable": "pgx does not export the step that failed",
+	"stopCause":                            "signal.NotifyContext exports no type for its cause",
+	"internal/worker/consumer/tooLarge":    "pgx has no type for it",
+	"internal/worker/consumer/unencodable": "pgx does not export the step that failed",
 
 	"internal/ops/overview/blameKiller": "failed commands and stuck sagas store only the text, which the fingerprints of dead letters keep fixed",
 

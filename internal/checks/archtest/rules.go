@@ -114,5 +114,5 @@ var restrictedModules = []struct {
 	{cobra, []string{"cmd", "examples"}, nil},
 	{openTelemetry, []string{"telemetry", "examples"}, []string{"internal/checks"}},
 	// Only App, the outbox packages, programs and test helpers use a message broker.
-	{watermill, []string{"", "daybooktest", "outbox", "examples", "internal/worker/broker", "internal/app/wiring", "internal/checks", "internal/testkit"}, []string{"projection", "saga", "internal/app/preflight"}},
+	{watermill, []string{"", "daybooktest", "outbox", "examples", "internal/messaging/broker", "internal/app/wiring", "internal/checks", "internal/testkit"}, []string{"projection", "saga", "internal/app/preflight"}},
 }

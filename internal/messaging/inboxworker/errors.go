@@ -3,7 +3,7 @@ package inboxworker
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // ShutdownError reports that the handler did not return in time during shutdown. Its goroutine is still running, but

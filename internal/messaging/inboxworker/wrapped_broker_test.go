@@ -10,8 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	brokers "github.com/daybook-go/daybook/internal/messaging/broker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	brokers "github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 

@@ -160,7 +160,7 @@ func (e *panicError) Panic() *parking.Panic { return &e.details }
 
 // workerFrame is the prefix of the worker's frames in a stack trace. Those frames differ between a first attempt and a
 // retry, so they are not part of a panic's origin.
-const workerFrame = "internal/consumer.(*term)."
+const workerFrame = "internal/worker/consumer.(*term)."
 
 // Panicked turns a recovered panic into an error, whose stack the worker logs. Call it in the function that recovers.
 // culprit names the code that panicked, starting with its package.
