@@ -6,6 +6,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 // Broker is a client of a message broker. The subpackages jetstream, kafka, rabbitmq, redisstream and sqlqueue each
@@ -57,27 +58,18 @@ const headerKafkaTopic = "ce_daybooktopic"
 // protocol binding, as CloudEvents SDKs expect: header values are UTF-8 without percent-encoding, and the media type is in
 // [HeaderContentType] only. The topic moves from [HeaderTopic] to ce_daybooktopic.
 //
-// [Decode], subscriptions and inboxes read both forms, also mixed on one topic. Releases without KafkaBinding refuse this
-// form, so upgrade consumers first. Do not use it with a broker that restricts header values, such as NATS.
+// [Decode], subscriptions and inboxes read both forms, also mixed on one topic. Do not use it with a broker that
+// restricts header values, such as NATS.
 //
 // The result is as safe for concurrent use as p, and closing it closes p.
-func KafkaBinding(p message.Publisher) message.Publisher { return kafkaBinding{p} }
-
-type kafkaBinding struct{ message.Publisher }
-
-// Publish converts copies of a relay's messages. Other messages pass unchanged.
-func (k kafkaBinding) Publish(topic string, messages ...*message.Message) error {
-	converted := make([]*message.Message, len(messages))
-	for i, msg := range messages {
-		var err error
-		if converted[i], err = toKafkaBinding(msg); err != nil {
-			return err
-		}
-	}
-	return k.Publisher.Publish(topic, converted...)
+func KafkaBinding(p message.Publisher) message.Publisher {
+	return broker.Converter{Publisher: p, Format: kafkaFormat{}}
 }
 
-func toKafkaBinding(msg *message.Message) (*message.Message, error) {
+type kafkaFormat struct{}
+
+// Convert converts a copy of a relay's message. Other messages pass unchanged.
+func (kafkaFormat) Convert(msg *message.Message) (*message.Message, error) {
 	if msg.Metadata[HeaderTopic] == "" || msg.Metadata[HeaderEpoch] == "" {
 		return msg, nil
 	}

@@ -31,18 +31,6 @@ type Received struct {
 	Redriven bool
 }
 
-// prerequisite returns the position up to which a consumer must have applied the partition before it can apply r. That
-// is normally the position of the previous message.
-//
-// For a skip marker it is r's own position. A subscription then sees a gap, and reads the skipped message from the
-// outbox. A redriven message is treated in the same way, in case its skip marker was lost.
-func (r *Received) prerequisite() eventstore.Position {
-	if r.Kind == KindSkip || r.Redriven {
-		return r.Position
-	}
-	return r.Previous
-}
-
 // HeaderError reports a missing or invalid header in a received message. It matches [eventstore.ErrInvalid].
 type HeaderError struct {
 	// Message is the UUID of the message, as the broker delivered it.

@@ -26,7 +26,7 @@ func TestDeduplicationKeyRepeatsOnlyAfterAnAcknowledgement(t *testing.T) {
 	deliver("redelivery", msg.Copy(), false).Ack()
 	deliver("duplicate", msg.Copy(), true).Nack()
 	deliver("redriven duplicate", enc.encodeRedriven(typicalEvent(), at(1)), true).Ack()
-	for _, header := range []string{HeaderID, HeaderTenant, HeaderSubject, headerPoisoned, headerPoisoned} {
+	for _, header := range []string{HeaderID, HeaderTenant, HeaderSubject, "reason_poisoned", "reason_poisoned"} {
 		other := msg.Copy()
 		other.Metadata[header] = "other"
 		deliver("another "+header, other, false).Ack()

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/broker"
 )
 
 // The tests with Watermill's own components are in integration/watermill, because users would download their imports.
@@ -96,7 +97,7 @@ func TestMarshalerReadsOrRefusesEveryMessage(t *testing.T) {
 		"upcast":          {msg: relayed(t, "paid", paidEuros{1}), want: []int{100}},
 		"renamed":         {msg: relayed(t, "settled", paidEuros{2}), want: []int{200}},
 		"JSON":            {msg: relayed(t, "paid", paidEuros{3}, eventstore.EncodedAs(eventstore.JSON)), want: []int{300}},
-		"Kafka binding":   {msg: must(toKafkaBinding(relayed(t, "paid", paidEuros{4}))), want: []int{400}},
+		"Kafka binding":   {msg: must(KafkaBinding(nil).(broker.Converter).Convert(relayed(t, "paid", paidEuros{4}))), want: []int{400}},
 		"marshaled":       {msg: must(m.Marshal(paidCents{5})), want: []int{5}},
 		"pointer":         {msg: must(m.Marshal(&paidCents{6})), want: []int{6}},
 		"split in three":  {msg: relayed(t, "batch", paidMany{[]int{7, 7, 8}}), want: []int{7, 7, 8}},
@@ -112,7 +113,7 @@ func TestMarshalerReadsOrRefusesEveryMessage(t *testing.T) {
 		"newer version":   {msg: withHeader(HeaderSchemaVersion, "3"), err: "newer"},
 		"newer name":      {msg: relayed(t, "received", paidCents{1}, eventstore.RenamedFrom("paid")), err: "newer"},
 		"unknown codec":   {msg: withHeader(HeaderDataContentType, "text/csv"), err: "no codec"},
-		"missing part":    {msg: withHeader(headerPart, "1"), err: headerPart},
+		"missing part":    {msg: withHeader("daybook_part", "1"), err: "daybook_part"},
 		"no type":         {msg: withHeader(HeaderType, ""), err: HeaderType},
 		"foreign":         {msg: message.NewMessage("1", []byte("{}")), err: "is missing"},
 	} {

@@ -166,3 +166,15 @@ func (r *receiver) put(ctx context.Context, it item) bool {
 	r.overflowing = err != nil
 	return err == nil || ctx.Err() == nil
 }
+
+// prerequisite returns the position up to which a consumer must have applied the partition before it can apply r. That
+// is normally the position of the previous message.
+//
+// For a skip marker it is r's own position. A subscription then sees a gap, and reads the skipped message from the
+// outbox. A redriven message is treated in the same way, in case its skip marker was lost.
+func (r *item) prerequisite() eventstore.Position {
+	if r.Kind == KindSkip || r.Redriven {
+		return r.Position
+	}
+	return r.Previous
+}

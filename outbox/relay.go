@@ -90,7 +90,6 @@ type Relay struct {
 	segments  []*segment
 	workers   []*lease.Worker // one per segment
 	log       *slog.Logger
-	wrappers  *wrapperLog
 	speedups  ability.Collector
 	life      service.Lifecycle
 	shared    *sharedReader // set by Run
@@ -126,11 +125,10 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	brokers := newRelayBrokers(publisher, cfg.Classify)
 	limited := newLimitedPublisher(publisher, cfg.Lanes, brokers.common.lanes)
 	cfg.Lanes = limited.lanes
-	wrappers := newWrapperLog(cfg.Logger)
 	cfg = cfg.withDefaults()
 	r := &Relay{
 		pool: pool, rows: rows, cfg: cfg, publisher: limited, brokers: brokers, accepted: acceptTimes{router: brokers.router},
-		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion}, wrappers: wrappers,
+		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion},
 	}
 	for _, off := range brokers.common.off {
 		r.speedups.Add(off)
@@ -153,8 +151,7 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 // does not return in time. If the log's history has changed, for example by a restore, the relay stops publishing and
 // releases its segments. [Relay.Health] then gives the remedy.
 func (r *Relay) Run(ctx context.Context) error {
-	r.wrappers.checkRows(r.rows)
-	r.speedups.Start(r.wrappers.log)
+	r.speedups.Start(r.cfg.Logger)
 	ctx = tenancy.WholeLog(ctx)
 	return r.life.Run(ctx, "outbox: run: the relay", r.pool, r.register, func(pool *service.Pool) error {
 		defer pool.Reporter(r.ref.Store).AddSpeedups(&r.speedups)()

@@ -58,7 +58,7 @@ func (b *relayBrokers) of(topic string) publisherAbilities {
 // may return errors of its own, which the Broker would take for an outage. classify is Config.Classify.
 func abilitiesOf(publisher message.Publisher, classify eventstore.Classifier) publisherAbilities {
 	a := publisherAbilities{classify: classify}
-	if binding, ok := publisher.(kafkaBinding); ok { // it keeps calls whole, and returns their errors
+	if binding, ok := publisher.(broker.Converter); ok {
 		publisher = binding.Publisher
 	}
 	if p, ok := publisher.(broker.ClassifyingPublisher); ok && classify == nil {

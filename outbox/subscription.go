@@ -22,7 +22,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
-	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -94,8 +93,6 @@ type Subscription struct {
 	log        *slog.Logger
 	status     subscribe.Status
 	failures   report.Tracker
-	wrappers   *wrapperLog
-	begun      atomic.Bool // set by Begin
 
 	mu        sync.Mutex
 	followers map[*reader[item]]*demand.Pace
@@ -159,9 +156,8 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	}
 	cfg.Buffer = cmp.Or(cfg.Buffer, defaultBuffer)
 	cfg.Silence = cmp.Or(cfg.Silence, defaultSilence)
-	wrappers := newWrapperLog(cfg.Logger)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	s := &Subscription{rows: rows, cfg: cfg, wrappers: wrappers, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
+	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
 	s.followers = map[*reader[item]]*demand.Pace{}
 	s.pools = map[consumer.Ref]*pgxpool.Pool{}
 	s.status.OnChange = func(failure error) {
@@ -202,9 +198,6 @@ func (s *Subscription) Schema() string { return s.rows.Schema() }
 // ReadPage reads a page of the topic without the broker: from [SubscriptionConfig.CatchUp] if that is set, and
 // otherwise from the outbox. It returns a [*LostError] if cleanup has removed messages after the given position.
 func (s *Subscription) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
-	if !s.begun.Load() && logtail.Follows(ctx) {
-		s.wrappers.missedBegin(s.cfg.Topic)
-	}
 	if s.cfg.CatchUp != nil {
 		return s.cfg.CatchUp.ReadPage(ctx, after, f, limit)
 	}
@@ -274,7 +267,6 @@ func (s *Subscription) setState(ready bool, state, reason string) {
 //
 // Deprecated: It only connects Daybook's packages. Pass the subscription to a runner.
 func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
-	s.begun.Store(true)
 	var head eventstore.Position
 	if s.cfg.StartAt == AtHead && !consumer.StartOf(ctx).Fixed {
 		var err error
@@ -319,7 +311,6 @@ SELECT CASE WHEN $3::int < 0 OR (SELECT g.furthest FROM (`+registry.SummarySQL("
 //
 // Deprecated: It only connects Daybook's packages. Pass the subscription to a runner.
 func (s *Subscription) Follow(ctx context.Context, f consumer.Follower) (consumer.Feed, error) {
-	s.wrappers.checkRows(s.rows)
 	return s.follow(ctx, f), nil
 }
 

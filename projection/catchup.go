@@ -94,7 +94,7 @@ func (r *Runner) upTo(ctx context.Context, until eventstore.Position) (*Runner, 
 	for _, ref := range r.refs() {
 		bound.active[ref.Name] = new(atomic.Int64)
 	}
-	bounded := &Runner{pool: r.pool, source: r.source, cfg: r.cfg, defined: r.defined, bound: bound, custom: r.custom}
+	bounded := &Runner{pool: r.pool, source: r.source, cfg: r.cfg, defined: r.defined, bound: bound}
 	if len(r.inline) == 0 {
 		return bounded, nil
 	}

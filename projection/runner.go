@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"path"
-	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -127,7 +125,6 @@ type Runner struct {
 	inline  []*definition
 	mirrors []*Mirror
 	bound   *catchUpBound // nil outside CatchUp
-	custom  bool          // the user has implemented the source
 	life    service.Lifecycle
 
 	supervisor atomic.Pointer[supervisor] // of the latest Run
@@ -177,27 +174,13 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, mirrors: slices.Clone(cfg.Mirrors), custom: isCustom(source)}, nil
+	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, mirrors: slices.Clone(cfg.Mirrors)}, nil
 }
 
 // carriesLog reports whether s can be read as the whole log.
 func carriesLog(s Source) bool {
 	named, ok := s.(consumer.NamedSource)
 	return !ok || named.Carries() == ""
-}
-
-// isCustom reports whether s is neither a store's log nor a subscription, or catches up from such a source. It goes by the
-// type's package, because a wrapper that embeds one of them has all its methods.
-func isCustom(s Source) bool {
-	if topic, ok := s.(consumer.CatchUpSource); ok && topic.CatchesUpFrom() != nil && isCustom(topic.CatchesUpFrom()) {
-		return true
-	}
-	t := reflect.TypeOf(s)
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	module := path.Dir(reflect.TypeFor[Runner]().PkgPath())
-	return t.PkgPath() != module+"/eventstore/postgres" && t.PkgPath() != module+"/outbox"
 }
 
 // Run applies events until ctx ends, and then returns nil within two seconds. A batch in progress gets one second to

@@ -246,7 +246,7 @@ func (r *Runner) newScan() *logscan.Scan {
 		source = topic.CatchesUpFrom()
 	}
 	log, ok := source.(logscan.Source)
-	if !ok || r.custom || !carriesLog(r.source) {
+	if !ok || !carriesLog(r.source) {
 		return nil
 	}
 	scan := &logscan.Scan{Source: log, End: eventlog.Unbounded, Batch: cmp.Or(r.cfg.BatchSize, rebuildBatch)}

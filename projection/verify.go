@@ -35,7 +35,6 @@ func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(
 		return nil
 	}
 	worker := view.checker(s.conns, s.source, b)
-	worker.CustomSource = s.custom
 	return serve(worker, ctx)
 }
 

@@ -7,14 +7,12 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -115,8 +113,10 @@ func TestAnErasureFinishesAShadowThatAloneIsMarked(t *testing.T) {
 	w.wantRows("the erasure", "parts", "[(1,"+privacy.ErasedFor("ann")+",2)]")
 }
 
-// withoutCash is a source of the user's own, which hides a category.
+// withoutCash stands for a topic that lacks a category.
 type withoutCash struct{ projection.Source }
+
+func (withoutCash) Carries() string { return registry.TopicSource("cards") }
 
 func (s withoutCash) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	page, err := s.Source.ReadPage(ctx, after, f, limit)
@@ -124,7 +124,7 @@ func (s withoutCash) ReadPage(ctx context.Context, after eventstore.Position, f 
 	return page, err
 }
 
-func TestAScopeDoesNotBypassACustomSource(t *testing.T) {
+func TestAScopeDoesNotBypassATopic(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newScopeWorld(t, true)
@@ -161,33 +161,4 @@ func TestAScopeDoesNotBypassACustomSource(t *testing.T) {
 	_, err = w.ops.Verify(t.Context(), "cards", nil) // it runs after the repair
 	livetest.Check(t, err)
 	w.wantRows("the deletion of the tenant", "cards", "[]")
-}
-
-func TestAScopeDoesNotBypassACustomCatchUp(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	w := newScopeWorld(t, true)
-	w.start()
-	ctx := w.in("acme")
-	livetest.Check(t, w.pay(ctx, eventstore.NewStreamID("cash", "1"), "ann", 100))
-	livetest.Check(t, w.pay(ctx, eventstore.NewStreamID("card", "1"), "ann", 1))
-	store, err := w.app.Open(ctx)
-	livetest.Check(t, err)
-	channel := gochannel.NewGoChannel(gochannel.Config{}, nil)
-	t.Cleanup(func() { livetest.Check(t, channel.Close()) })
-	cfg := outbox.SubscriptionConfig{Topic: "cards", Group: "views", CatchUp: withoutCash{store.Log()}}
-	subscription, err := outbox.NewSubscription(store.Outbox(), channel, cfg)
-	livetest.Check(t, err)
-	direct, err := outbox.NewDirect(store.Outbox(), cfg)
-	livetest.Check(t, err)
-	for name, source := range map[string]projection.Source{"subscribed": subscription, "direct": direct} {
-		view := scopeView(name, projection.On(projection.ByStream, w.unordered))
-		livetest.Check(t, projection.Install(ctx, w.pool, view))
-		runner, err := projection.NewRunner(w.pool, source, projection.Config{}, view)
-		livetest.Check(t, err)
-		livetest.Start(t, runner.Run)
-		livetest.Until(t, w.pool, "the view has its row", "SELECT count(*) = 1 FROM readmodels."+name+"_v1")
-		livetest.Check(t, w.ops.Repair(ctx, name, `["acme", "1"]`))
-		w.wantRows("a repair of "+name, name, "[(acme,1,ann@example.com,1)]")
-	}
 }

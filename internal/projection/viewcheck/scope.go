@@ -64,9 +64,6 @@ func (w Worker) readsLog(ctx context.Context) (bool, error) {
 	if w.Build.IsInline() {
 		return true, nil
 	}
-	if w.CustomSource {
-		return false, nil
-	}
 	var source string
 	var position int64
 	var id string

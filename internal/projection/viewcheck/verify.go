@@ -23,8 +23,6 @@ type Worker struct {
 	Pool *service.Pool
 	// Source is nil in a [Rehearsal], which reads the log in its own snapshot.
 	Source consumer.Source
-	// CustomSource is set if the user has implemented Source. It may then hide or change events of the log.
-	CustomSource bool
 
 	Build versions.Build
 	Types []string
