@@ -64,7 +64,7 @@
 //   - [App.Import]: storing the rows of a table, or other history, beside commands.
 //   - [App.Findings]: the checks that find risks of wrong or lost data.
 //
-// [App.Enqueue] queues asynchronous commands, [App.Schedule] adds cron jobs, and [App.Inbox] consumes the events of other
+// [App.Enqueue] queues queued commands, [App.Schedule] adds cron jobs, and [App.Inbox] consumes the events of other
 // services. Only publishing and consuming need a broker.
 //
 // # Running a service
@@ -126,7 +126,7 @@
 //   - [github.com/daybook-go/daybook/outbox]: publishing to brokers, and subscriptions. Its subpackages jetstream,
 //     kafka, rabbitmq, redisstream and sqlqueue are the brokers.
 //   - [github.com/daybook-go/daybook/outbox/inbox]: idempotent consumers in other services.
-//   - [github.com/daybook-go/daybook/outbox/commands]: asynchronous commands.
+//   - [github.com/daybook-go/daybook/outbox/commands]: queued commands.
 //   - [github.com/daybook-go/daybook/outbox/deadletter]: inspecting, redriving and discarding dead letters.
 //   - [github.com/daybook-go/daybook/saga]: processes with compensation, and delayed commands.
 //   - [github.com/daybook-go/daybook/saga/admin]: inspecting and repairing saga instances.

@@ -208,7 +208,7 @@ func writeProbe(w http.ResponseWriter, h eventstore.Health) {
 	_ = json.NewEncoder(w).Encode(newProbeBody(h)) // fails only if the client has gone
 }
 
-// WaitIdle waits until the registered projections and sagas, asynchronous commands and the relay have nothing left to
+// WaitIdle waits until the registered projections and sagas, queued commands and the relay have nothing left to
 // do, in whichever process they run. It is meant for tests and batch jobs. Under steady traffic, wait for a consistency
 // token instead.
 //

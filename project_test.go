@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -155,7 +156,7 @@ func TestProjectionOfATopicResumesFromItsCheckpoint(t *testing.T) {
 
 	store := livetest.Store(t, pool, postgres.Config{})
 	subscription := outbox.SubscriptionConfig{Topic: "placed", Group: "reports"}
-	topic, err := outbox.NewSubscription(store.Outbox(), broker, subscription)
+	topic, err := delivery.NewSubscription(store.Outbox(), broker, delivery.SubscriptionConfig{SubscriptionConfig: subscription})
 	livetest.Check(t, err)
 	livetest.Check(t, projection.Install(t.Context(), pool, counter))
 	runner, err := projection.NewRunner(pool, topic, projection.Config{}, counter)

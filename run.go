@@ -27,7 +27,7 @@ type Task = func(ctx context.Context) error
 // later outages. After a restore, the tasks and readiness wait until its erasures are repeated.
 //
 // Shutdown is ordered. Readiness fails and the tasks stop first, so the requests that [Serve] drains can still send
-// commands and wait for views. Inboxes, scheduled jobs, sagas, asynchronous commands, projections and the relay follow,
+// commands and wait for views. Inboxes, scheduled jobs, sagas, queued commands, projections and the relay follow,
 // each within two seconds. Unprocessed events wait for the next process; call [App.WaitIdle] in a task to finish them.
 //
 // Run closes the App, and returns nil after a clean shutdown. A task's error is always returned, even if it only

@@ -16,9 +16,9 @@ import (
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
-	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -42,7 +42,7 @@ type workers struct {
 // sources create a reader of the log or the outbox for each component.
 type sources struct {
 	log    func() projection.Source
-	outbox func() outbox.Rows
+	outbox func() delivery.Rows
 }
 
 var replyTopics = sagamanager.ReplyTopic("*")
@@ -65,10 +65,9 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	}
 
 	// subscribe returns nil if the subscription is invalid. catchUp is nil unless the topic carries the whole log.
-	subscribe := func(s *wiring.Subscription, catchUp projection.Source) *outbox.Subscription {
-		config := s.Config
-		config.CatchUp = catchUp
-		topic, err := outbox.NewSubscription(from.outbox(), s.Broker, config)
+	subscribe := func(s *wiring.Subscription, catchUp projection.Source) *delivery.Subscription {
+		config := delivery.SubscriptionConfig{SubscriptionConfig: s.Config, CatchUp: catchUp}
+		topic, err := delivery.NewSubscription(from.outbox(), s.Broker, config)
 		errs = append(errs, err)
 		s.Active.Store(topic)
 		return topic
@@ -79,15 +78,15 @@ func (a *App) newWorkers(from sources) (workers, error) {
 			events = func() projection.Source { return topic }
 		}
 	}
-	cfg.Relay.LocalTopics = append([]string{replyTopics}, cfg.Relay.LocalTopics...)
+	relay := delivery.Config{Config: cfg.Relay, LocalTopics: []string{replyTopics}, CleanEvery: inner.Of(&cfg).RelayCleanEvery}
 	if s := w.CommandTopic; s == nil {
-		cfg.Relay.LocalTopics = append(cfg.Relay.LocalTopics, commands.Topic)
+		relay.LocalTopics = append(relay.LocalTopics, commands.Topic)
 	} else if cfg.hasRole(Sagas) {
-		if topic := subscribe(s, s.Config.CatchUp); topic != nil {
+		if topic := subscribe(s, nil); topic != nil {
 			queued = topic
 		}
 	}
-	ownTopics := map[*wiring.Subscription]*outbox.Subscription{}
+	ownTopics := map[*wiring.Subscription]*delivery.Subscription{}
 	for _, s := range w.ProjectionTopics {
 		if cfg.hasRole(Projections) {
 			ownTopics[s] = subscribe(s, nil)
@@ -122,7 +121,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		add(Projections, runner, err)
 	}
 	if len(w.Brokers.Brokers) > 0 {
-		relay, err := outbox.NewRelay(a.pool, from.outbox(), w.Brokers, cfg.Relay)
+		relay, err := delivery.NewRelay(a.pool, from.outbox(), w.Brokers, relay)
 		add(Messaging, relay, err)
 	}
 	return all, errors.Join(errs...)

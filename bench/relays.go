@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/jetstream"
 )
@@ -105,7 +106,7 @@ func relayIntoFreeBroker(ctx context.Context, e *env, store *postgres.Store) ([]
 			return nil, err
 		}
 		to = newCounting(forwarded)
-		ours, err := outboxRate(ctx, e, store, to, outbox.Config{}, to)
+		ours, err := outboxRate(ctx, e, store, to, delivery.Config{}, to)
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +149,7 @@ func relayIntoJetStream(ctx context.Context, e *env, store *postgres.Store) ([]f
 			return nil, err
 		}
 		to = newCounting(n)
-		ours, err := outboxRate(ctx, e, store, broker, outbox.Config{Observer: confirmations{count: to}}, to)
+		ours, err := outboxRate(ctx, e, store, broker, delivery.Config{Observer: confirmations{count: to}}, to)
 		if err != nil {
 			return nil, err
 		}
@@ -177,12 +178,12 @@ func forwarderFigure(broker string, bound float64, ratios []float64) []figure {
 }
 
 // outboxRate publishes the messages that count expects from the outbox.
-func outboxRate(ctx context.Context, e *env, store *postgres.Store, to message.Publisher, cfg outbox.Config, count *counting) (float64, error) {
+func outboxRate(ctx context.Context, e *env, store *postgres.Store, to message.Publisher, cfg delivery.Config, count *counting) (float64, error) {
 	if err := appendEvents(ctx, store, int(count.want)); err != nil {
 		return 0, err
 	}
 	took, err := until(ctx, count.all, func(ctx context.Context) error {
-		relay, err := outbox.NewRelay(e.pool, store.Outbox(), to, cfg)
+		relay, err := delivery.NewRelay(e.pool, store.Outbox(), to, cfg)
 		if err != nil {
 			return err
 		}
@@ -265,7 +266,7 @@ func publishWith(ctx context.Context, e *env, store *postgres.Store, broker *jet
 			return 0, err
 		}
 		defer publisher.Close()
-		relay, err := outbox.NewRelay(e.pool, store.Outbox(), then{publisher, to, open}, outbox.Config{Lease: time.Second})
+		relay, err := delivery.NewRelay(e.pool, store.Outbox(), then{publisher, to, open}, delivery.Config{Lease: time.Second})
 		if err != nil {
 			return 0, err
 		}

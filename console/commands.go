@@ -166,7 +166,7 @@ func commandsPage(ctx context.Context, r *request) (page, error) {
 		list.Finished = r.viewCommands(finished.Commands)
 	}
 	return page{Template: "commands", Title: "Commands", Data: list,
-		Subtitle: "Asynchronous commands that have failed, are running, wait in the queue, or have finished."}, err
+		Subtitle: "Queued commands that have failed, are running, wait in the queue, or have finished."}, err
 }
 
 func readCommand(ctx context.Context, r *request) (commandView, []activity, error) {

@@ -42,7 +42,7 @@ type Broker interface {
 // partition must therefore reach the same consumer. A broker may combine the store's partitions, but must not split
 // them.
 //
-// If msg was not published by a [Relay], the error is a [*HeaderError]. PartitionKey is safe for concurrent use.
+// If msg was not published by a relay, the error is a [*HeaderError]. PartitionKey is safe for concurrent use.
 func PartitionKey(_ string, msg *message.Message) (string, error) {
 	d := decoder{msg: msg}
 	d.number(HeaderPartition, 0, 1<<31-1)
@@ -54,7 +54,7 @@ func PartitionKey(_ string, msg *message.Message) (string, error) {
 // values.
 const headerKafkaTopic = "ce_daybooktopic"
 
-// KafkaBinding wraps the Kafka publisher of a [Relay] so that messages follow the binary mode of the CloudEvents Kafka
+// KafkaBinding wraps the Kafka publisher of a relay so that messages follow the binary mode of the CloudEvents Kafka
 // protocol binding, as CloudEvents SDKs expect: header values are UTF-8 without percent-encoding, and the media type is in
 // [HeaderContentType] only. The topic moves from [HeaderTopic] to ce_daybooktopic.
 //

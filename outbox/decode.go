@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/messaging/cloudevent"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -57,7 +58,7 @@ const (
 	remedyModified = "do not let middleware modify headers that begin with ce_ or " + HeaderPrefix
 )
 
-// Decode parses a message that a [Relay] published. It is meant for consumers without access to the store. Before
+// Decode parses a message that a relay published. It is meant for consumers without access to the store. Before
 // trusting the result, check that its Epoch and Topic are the expected ones.
 //
 // The result shares its payload with msg. The error is a [*HeaderError]. Decode is safe for concurrent use.
@@ -67,8 +68,8 @@ func Decode(msg *message.Message) (Received, error) {
 	if d.verbatim = msg.Metadata[headerKafkaTopic] != ""; d.verbatim {
 		topicHeader, contentTypeHeader = headerKafkaTopic, HeaderContentType
 	}
-	if v := d.required(HeaderSpecVersion); v != specVersion {
-		d.fail(HeaderSpecVersion, "is not the supported CloudEvents version "+specVersion, "upgrade this consumer to the relay's release")
+	if v := d.required(HeaderSpecVersion); v != cloudevent.SpecVersion {
+		d.fail(HeaderSpecVersion, "is not the supported CloudEvents version "+cloudevent.SpecVersion, "upgrade this consumer to the relay's release")
 	}
 	r := Received{Kind: Kind(d.required(HeaderKind)), Epoch: d.uuid(HeaderEpoch)}
 	r.Topic = d.required(topicHeader)
@@ -79,7 +80,7 @@ func Decode(msg *message.Message) (Received, error) {
 		d.fail(HeaderPrevious, "is not before the position, "+r.Position.String(), remedyModified)
 	}
 	if value := d.msg.Metadata[HeaderRedriven]; value != "" {
-		if r.Redriven = value == redrivenValue; !r.Redriven || r.Kind == KindHead {
+		if r.Redriven = value == cloudevent.RedrivenValue; !r.Redriven || r.Kind == KindHead {
 			d.fail(HeaderRedriven, "is not 1, or is set on a head message", remedyModified)
 		}
 	}
@@ -141,7 +142,7 @@ func (d *decoder) text(header string) string {
 }
 
 func (d *decoder) unescape(header, value string) string {
-	text, ok := unescape(value)
+	text, ok := cloudevent.Unescape(value)
 	if !ok {
 		d.fail(header, "has a percent sign without two hexadecimal digits", remedyModified)
 	}
@@ -232,7 +233,7 @@ func (d *decoder) headers() map[string]string {
 		add(name, d.text(header))
 	}
 	for _, name := range [...]string{eventstore.HeaderTraceparent, eventstore.HeaderTracestate} {
-		if value := d.msg.Metadata[name]; isTraceHeader(name, value) {
+		if value := d.msg.Metadata[name]; cloudevent.IsTraceHeader(name, value) {
 			if _, recorded := headers[name]; !recorded {
 				add(name, value)
 			}

@@ -1,5 +1,5 @@
 // Package outbox publishes committed events and messages to a message broker through a transactional outbox. An append
-// writes its outbox rows in the same transaction as its events, and a [Relay] publishes them afterwards.
+// writes its outbox rows in the same transaction as its events, and a relay publishes them afterwards.
 //
 // # Publish events
 //
@@ -33,21 +33,12 @@
 // headers of its messages with [Decode]. [Live] is a lossy listener for notifications. A Watermill router uses a
 // [Marshaler] and [NewDeduplicationKey].
 //
-// The store's own projections and sagas normally read the log. App.Subscribe feeds them from the broker instead,
-// through a [Subscription]. [Direct] reads a topic without a broker.
-//
-// # Without an App
-//
-// Configure the routes on the store, and run a relay in one or more processes.
-//
-//	store, err := postgres.New(ctx, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "ledger"}}})
-//	relay, err := outbox.NewRelay(pool, store.Outbox(), broker, outbox.Config{})
-//	err = relay.Run(ctx)
+// The store's own projections and sagas normally read the log. App.Subscribe feeds them from the broker instead.
 //
 // # Guarantees
 //
 //   - A message is published if and only if the transaction that wrote it has committed.
-//   - Delivery is at least once. A duplicate has the same ID, headers and payload. With a Subscription, each message
+//   - Delivery is at least once. A duplicate has the same ID, headers and payload. With App.Subscribe, each message
 //     takes effect in PostgreSQL once.
 //   - The messages of one topic and partition are published in log order. All messages of a stream or partition key are
 //     in one partition.
@@ -58,6 +49,6 @@
 //   - A message is removed after it is published and every subscriber has processed it. A subscriber can hold it
 //     back for at most [Config.Retention].
 //
-// [Relay] describes failures and publisher settings. Package [github.com/daybook-go/daybook/outbox/deadletter] redrives
+// [Config] describes failures and publisher settings. Package [github.com/daybook-go/daybook/outbox/deadletter] redrives
 // and discards rejected messages.
 package outbox

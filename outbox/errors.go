@@ -12,7 +12,7 @@ import (
 )
 
 // PublishError reports that the broker did not accept a message. The relay keeps retrying, and reports the error
-// through [Relay.Health] and to [Config.Observer]. The text never includes the payload.
+// through App.Health and to [Config.Observer]. The text never includes the payload.
 type PublishError struct {
 	Topic     string
 	Partition int
@@ -46,24 +46,6 @@ func (e *PublishError) Unwrap() error { return e.Err }
 //	Consumers []string // "outbox-relay"
 type ShutdownError = consumer.ShutdownError
 
-// lateError replaces the text of a ShutdownError with a remedy for publishers.
-type lateError struct{ *consumer.ShutdownError }
-
-func (e *lateError) Error() string {
-	return fmt.Sprintf("outbox: run: shut down: the publisher of %s has not returned, and its messages may still arrive: "+
-		"end the process, and give the publisher a timeout or make it honor the message's context", strings.Join(e.Consumers, ", "))
-}
-
-func (e *lateError) Unwrap() error { return e.ShutdownError }
-
-// wrapShutdown wraps a ShutdownError in a lateError. It returns other errors unchanged.
-func wrapShutdown(err error) error {
-	if shutdown, ok := errors.AsType[*consumer.ShutdownError](err); ok {
-		return &lateError{shutdown}
-	}
-	return err
-}
-
 // enqueueError gives an InvalidError the prefix of Enqueue instead of that of the event store.
 type enqueueError struct{ *eventstore.InvalidError }
 
@@ -91,7 +73,7 @@ func (e *NotInstalledError) Error() string {
 var ErrLost = errors.New("outbox: messages lost to a consumer")
 
 // LostError reports that a consumer cannot continue because its next messages were removed from the outbox. It matches
-// [ErrLost]. It does not occur with [SubscriptionConfig.CatchUp], which lets the consumer read the log instead.
+// [ErrLost]. It does not occur on a topic that carries the whole log, because its consumers read the log instead.
 type LostError struct {
 	Topic, Group, Consumer string
 	// Applied is the consumer's checkpoint. Cleaned is the position up to which messages were removed.
@@ -102,7 +84,7 @@ type LostError struct {
 func (e *LostError) Error() string {
 	if e.Applied.IsZero() {
 		return fmt.Sprintf("outbox: consumer %q of group %q cannot read topic %q from the beginning, because cleanup removed its messages "+
-			"up to position %s: start it with StartAt: outbox.AtHead, or set CatchUp if the topic carries the whole log",
+			"up to position %s: start it with StartAt: outbox.AtHead, or let it read the log",
 			e.Consumer, e.Group, e.Topic, e.Cleaned)
 	}
 	return fmt.Sprintf("outbox: consumer %q of group %q has applied topic %q up to position %s, but cleanup removed the messages up to %s "+
@@ -112,7 +94,3 @@ func (e *LostError) Error() string {
 
 // Is matches [ErrLost].
 func (e *LostError) Is(target error) bool { return target == ErrLost }
-
-func (s *Subscription) lostError(applied, cleaned eventstore.Position) *LostError {
-	return &LostError{Topic: s.cfg.Topic, Group: s.cfg.Group, Applied: applied, Cleaned: cleaned}
-}

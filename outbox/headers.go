@@ -1,12 +1,5 @@
 package outbox
 
-import (
-	"net/url"
-	"strings"
-
-	"github.com/daybook-go/daybook/eventstore"
-)
-
 // These are the headers of a published message, as keys of Watermill's Metadata. They are CloudEvents 1.0 attributes,
 // with the prefix ce_ of the Kafka protocol binding. CloudEvents defines the first group, partitionkey in its
 // Partitioning extension. The second group holds Daybook's extension attributes.
@@ -52,19 +45,6 @@ const (
 	HeaderPrefix = "header_"
 )
 
-// headerWatermillCorrelationID repeats [HeaderCorrelationID] for Watermill's middleware.MessageCorrelationID. Its value
-// is percent-encoded only if it is not printable ASCII.
-const headerWatermillCorrelationID = "correlation_id"
-
-const (
-	specVersion   = "1.0"
-	redrivenValue = "1"
-	headType      = "daybook.head"
-	skipType      = "daybook.skip"
-	// timeLayout always has six fractional digits, so that all timestamps have the same length.
-	timeLayout = "2006-01-02T15:04:05.000000Z"
-)
-
 // Kind distinguishes events and enqueued messages from the relay's control messages.
 type Kind string
 
@@ -84,81 +64,3 @@ const (
 
 // IsMessage reports whether k is [KindEvent] or [KindMessage], the kinds that a consumer handles.
 func (k Kind) IsMessage() bool { return k == KindEvent || k == KindMessage }
-
-const upperHex = "0123456789ABCDEF"
-
-// escape percent-encodes a header value. Most values need no encoding and are returned without allocating.
-func escape(text string) string {
-	for i := range len(text) { // a fast path: the compiler can inline needsEscape here, but not in escapeWhere
-		if needsEscape(text[i]) {
-			return escapeWhere(text, needsEscape)
-		}
-	}
-	return text
-}
-
-func escapeName(name string) string { return escapeWhere(name, needsNameEscape) }
-
-func escapeWhere(text string, mustEscape func(byte) bool) string {
-	n := 0
-	for i := range len(text) {
-		if mustEscape(text[i]) {
-			n++
-		}
-	}
-	if n == 0 {
-		return text
-	}
-	var b strings.Builder
-	b.Grow(len(text) + 2*n)
-	for i := range len(text) {
-		if c := text[i]; mustEscape(c) {
-			b.WriteByte('%')
-			b.WriteByte(upperHex[c>>4])
-			b.WriteByte(upperHex[c&15])
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return b.String()
-}
-
-// needsEscape reports whether c must be encoded in a header value (CloudEvents HTTP protocol binding 1.0, §3.1.3.2).
-func needsEscape(c byte) bool { return c <= ' ' || c == '"' || c == '%' || c > '~' }
-
-// needsNameEscape reports whether c must be encoded in a header name: it is a percent sign or not a token character
-// (RFC 9110, §5.6.2).
-func needsNameEscape(c byte) bool {
-	switch {
-	case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9':
-		return false
-	}
-	return strings.IndexByte("!#$&'*+-.^_`|~", c) < 0
-}
-
-// unescape reverses escape and escapeName. It reports false if a percent sign is not followed by two hexadecimal
-// digits.
-func unescape(text string) (string, bool) {
-	if !strings.Contains(text, "%") {
-		return text, true
-	}
-	text, err := url.PathUnescape(text)
-	return text, err == nil
-}
-
-// isPlainASCII reports whether text can be a header value without encoding. It must be non-empty printable ASCII,
-// without leading or trailing spaces, which brokers trim.
-func isPlainASCII(text string) bool {
-	for i := range len(text) {
-		if text[i] < ' ' || text[i] > '~' {
-			return false
-		}
-	}
-	return text != "" && text[0] != ' ' && text[len(text)-1] != ' '
-}
-
-// isTraceHeader reports whether a metadata header is a W3C Trace Context header that is sent without prefix or
-// encoding.
-func isTraceHeader(name, value string) bool {
-	return (name == eventstore.HeaderTraceparent || name == eventstore.HeaderTracestate) && isPlainASCII(value)
-}

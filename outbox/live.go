@@ -16,7 +16,7 @@ var ErrSubscriberClosed = errors.New("outbox: the subscriber closed the subscrip
 // at the broker.
 //
 // Live is lossy by design: it stores no checkpoint and never reads the store. Messages published before it starts or
-// during a broker outage are not delivered later. Messages may also be duplicated or reordered. Use a [Subscription] if
+// during a broker outage are not delivered later. Messages may also be duplicated or reordered. Use App.Subscribe if
 // every message matters.
 //
 // A message is acknowledged when handle returns, even with an error. Live returns the first error of handle, or a

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/messaging/cloudevent"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -108,7 +109,7 @@ func (m *Marshaler) currentName(stored string) (string, bool) {
 }
 
 // Unmarshal decodes and upcasts the event in msg, and stores it in v, which must point to its current Go type. It reads
-// the messages of a [Relay] and of [Marshaler.Marshal]. Personal fields need the store's keys in this process.
+// the messages of a relay and of [Marshaler.Marshal]. Personal fields need the store's keys in this process.
 //
 // An unreadable message yields a [*HeaderError], or wraps the error of [eventstore.Catalog.DecodeAll].
 func (m *Marshaler) Unmarshal(msg *message.Message, v any) error {
@@ -184,18 +185,18 @@ func (m *Marshaler) Marshal(v any) (*message.Message, error) {
 	}
 	msg := message.NewMessage(uuid.NewString(), e.Data)
 	msg.Metadata = message.Metadata{
-		HeaderSpecVersion:     specVersion,
+		HeaderSpecVersion:     cloudevent.SpecVersion,
 		HeaderID:              msg.UUID,
 		HeaderSource:          marshalerSource,
-		HeaderType:            escape(e.Type),
-		HeaderDataContentType: escape(e.ContentType),
+		HeaderType:            cloudevent.Escape(e.Type),
+		HeaderDataContentType: cloudevent.Escape(e.ContentType),
 		HeaderSchemaVersion:   strconv.Itoa(e.SchemaVersion),
 	}
-	if isPlainASCII(e.ContentType) {
+	if cloudevent.IsPlainASCII(e.ContentType) {
 		msg.Metadata[HeaderContentType] = e.ContentType
 	}
 	for name, value := range e.Metadata.Headers {
-		msg.Metadata[HeaderPrefix+escapeName(name)] = escape(value)
+		msg.Metadata[HeaderPrefix+cloudevent.EscapeName(name)] = cloudevent.Escape(value)
 	}
 	return msg, nil
 }
@@ -212,7 +213,7 @@ func decodeAny(msg *message.Message) (Received, error) {
 	r.ContentType = d.required(HeaderDataContentType)
 	r.SchemaVersion = int(d.number(HeaderSchemaVersion, 1, 1<<31-1))
 	r.Metadata = eventstore.Metadata{
-		Tenant: d.text(HeaderTenant), CorrelationID: msg.Metadata[headerWatermillCorrelationID], Headers: d.headers(),
+		Tenant: d.text(HeaderTenant), CorrelationID: msg.Metadata[cloudevent.WatermillCorrelationID], Headers: d.headers(),
 	}
 	if r.Metadata.Tenant != "" {
 		r.Flags = eventstore.FlagTenant

@@ -15,10 +15,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // trial is one run of a projection and a view over random failures, restarts and takeovers.
@@ -223,9 +223,9 @@ func TestKeysStayInOrderUnderRandomFailures(t *testing.T) {
 					continue
 				}
 				tr.registerGroup("tests", tr.p, tr.v)
-				stop := tr.topicFixture.run(tr.relay(tr.channel, outbox.Config{}))
+				stop := tr.topicFixture.run(tr.relay(tr.channel, delivery.Config{}))
 				tr.run(func() Source {
-					return tr.subscription(tr.channel, outbox.SubscriptionConfig{Silence: 300 * time.Millisecond})
+					return tr.subscription(tr.channel, delivery.SubscriptionConfig{Silence: 300 * time.Millisecond})
 				})
 				stop()
 				held += tr.held

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -34,11 +35,11 @@ func TestBrokerSourceRebuildsAndSwitches(t *testing.T) {
 			v1, v2 := counts("brokered"), counts("brokered")
 			v2.Version = 2
 			f := newTopicFixture(t, v1).traffic()
-			var cfg outbox.SubscriptionConfig
+			var cfg delivery.SubscriptionConfig
 			if from == "log" {
 				cfg.CatchUp = f.store.Log()
 			}
-			relay, err := outbox.NewRelay(f.pool, uncleanedOutbox{f.store.Outbox()}, f.channel, outbox.Config{})
+			relay, err := delivery.NewRelay(f.pool, uncleanedOutbox{f.store.Outbox()}, f.channel, delivery.Config{})
 			livetest.Check(t, err)
 			f.run(relay)
 			f.follow(f.subscription(f.channel, cfg), Config{}, v1)
@@ -68,7 +69,7 @@ func TestBrokerSourceWithACleanedTopicKeepsTheActiveVersion(t *testing.T) {
 	v2.Version = 2
 	f := newTopicFixture(t, v1).traffic()
 	f.append(10)
-	source := f.subscription(f.channel, outbox.SubscriptionConfig{})
+	source := f.subscription(f.channel, delivery.SubscriptionConfig{})
 	livetest.Check(t, f.runnerOn(source, Config{}, v1).CatchUp(t.Context(), f.token))
 	f.exec("INSERT INTO daybook.outbox_topics (topic, cleaned) VALUES ($1, $2) ON CONFLICT (topic) DO UPDATE SET cleaned = $2", topicAll, f.head())
 	f.install(v2)
@@ -99,7 +100,7 @@ func TestBrokerSourceAtHeadLeavesNoGapInARebuild(t *testing.T) {
 	t.Parallel()
 	view := counts("recent")
 	w := newTopicFixture(t, view, replayLog(1))
-	source := w.subscription(w.channel, outbox.SubscriptionConfig{StartAt: outbox.AtHead})
+	source := w.subscription(w.channel, delivery.SubscriptionConfig{StartAt: outbox.AtHead})
 	for _, n := range []int64{1, 10} { // the first is before the start
 		livetest.Check(t, w.runnerOn(source, Config{}, view, replayLog(1)).CatchUp(t.Context(), w.append("a", added{n})))
 	}

@@ -13,9 +13,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 var errBrokerDown = errors.New("the broker is unavailable")
@@ -82,10 +82,10 @@ func TestTopicSurvivesBrokerOutage(t *testing.T) {
 			w := newTopicFixture(t, p, v)
 			w.registerGroup("tests", p, v)
 			m := &outageBroker{topicFixture: w, down: c.fromTheStart, silent: c.silent}
-			r := w.relay(m, outbox.Config{})
+			r := w.relay(m, delivery.Config{})
 			w.run(r)
 			var lines livetest.LogBuffer
-			s := w.subscription(m, outbox.SubscriptionConfig{Silence: 150 * time.Millisecond, Logger: lines.Logger()})
+			s := w.subscription(m, delivery.SubscriptionConfig{Silence: 150 * time.Millisecond, Logger: lines.Logger()})
 			f := w.traffic()
 			if !c.fromTheStart {
 				w.follow(s, Config{}, p, v)
@@ -171,9 +171,9 @@ func TestTopicResubscribesAfterClose(t *testing.T) {
 	t.Parallel()
 	p, v := strictProjection("closing"), counts("closing_view")
 	w := newTopicFixture(t, p, v)
-	w.run(w.relay(w.channel, outbox.Config{}))
+	w.run(w.relay(w.channel, delivery.Config{}))
 	c := &closingSubscriber{topicFixture: w, after: 5}
-	s := w.subscription(c, outbox.SubscriptionConfig{Silence: 150 * time.Millisecond})
+	s := w.subscription(c, delivery.SubscriptionConfig{Silence: 150 * time.Millisecond})
 	w.follow(s, Config{}, p, v)
 	f := w.traffic()
 	livetest.Eventually(t, "ten subscription attempts", func() bool {
@@ -201,7 +201,7 @@ func TestTopicShutdownAbandonsStuckSubscriber(t *testing.T) {
 	w := newTopicFixture(t, p, v)
 	d := make(stuckSubscriber)
 	defer close(d)
-	s := w.subscription(d, outbox.SubscriptionConfig{Silence: 100 * time.Millisecond})
+	s := w.subscription(d, delivery.SubscriptionConfig{Silence: 100 * time.Millisecond})
 	stop := w.follow(s, Config{}, p, v)
 	f := w.traffic()
 	f.append(20)
@@ -260,9 +260,9 @@ func TestTopicSurvivesUnreliableBroker(t *testing.T) {
 			p, v := strictProjection("hostile"), counts("hostile_view")
 			w := newTopicFixture(t, p, v)
 			m := &unreliableBroker{Publisher: w.channel, random: rand.New(rand.NewPCG(seed, 1))}
-			w.run(w.relay(m, outbox.Config{BatchSize: 50}))
+			w.run(w.relay(m, delivery.Config{BatchSize: 50}))
 			var lines livetest.LogBuffer
-			s := w.subscription(w.channel, outbox.SubscriptionConfig{Silence: 300 * time.Millisecond, Buffer: 40})
+			s := w.subscription(w.channel, delivery.SubscriptionConfig{Silence: 300 * time.Millisecond, Buffer: 40})
 			stop := w.follow(s, Config{OnFailure: Stop, Attempts: 1, BatchSize: 20, Logger: lines.Logger()}, p, v)
 			f := w.traffic()
 			f.append(max(testscale.N(500), 200))

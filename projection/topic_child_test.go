@@ -13,8 +13,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 var (
@@ -76,7 +76,7 @@ func (pipeSubscriber) Close() error { return nil }
 func followInChild(ctx context.Context, c livetest.Worker) error {
 	broker := pipeSubscriber{make(chan *message.Message, 1000)}
 	go broker.read(os.Stdin)
-	s, err := outbox.NewSubscription(c.Store.Outbox(), broker, outbox.SubscriptionConfig{Topic: topicAll, Group: c.Role, Silence: 300 * time.Millisecond})
+	s, err := delivery.NewSubscription(c.Store.Outbox(), broker, delivery.SubscriptionConfig{Topic: topicAll, Group: c.Role, Silence: 300 * time.Millisecond})
 	if err != nil {
 		return err
 	}

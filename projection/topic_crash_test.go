@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // A process that follows a topic is killed just before and just after its commits. Each event is applied exactly once,
@@ -23,7 +23,7 @@ func TestTopicKilledAtEveryCrashPoint(t *testing.T) {
 	w.registerGroup(crashStrict.Name, crashStrict)
 	w.registerGroup(crashCounts.Name, crashCounts)
 	b := &pipeBroker{}
-	w.run(w.relay(b, outbox.Config{}))
+	w.run(w.relay(b, delivery.Config{}))
 	f := w.traffic()
 	for _, name := range []string{crashStrict.Name, crashCounts.Name} {
 		for _, point := range []string{"applied", "committed"} {
@@ -78,7 +78,7 @@ func TestTopicFrozenOwnerCannotCommit(t *testing.T) {
 			w.registerGroup(crashStrict.Name, crashStrict)
 			w.registerGroup(crashCounts.Name, crashCounts)
 			b := &pipeBroker{}
-			w.run(w.relay(multiPublisher{b, w.channel}, outbox.Config{}))
+			w.run(w.relay(multiPublisher{b, w.channel}, delivery.Config{}))
 			f := w.traffic()
 			frozen := w.spawnFollower(t, b, name, "applied:2:stop", lease.String()+" 5")
 			f.appendUntilLine(frozen, "at applied")
@@ -87,7 +87,7 @@ func TestTopicFrozenOwnerCannotCommit(t *testing.T) {
 			if name == crashStrict.Name {
 				def = crashStrict
 			}
-			w.run(w.runnerOn(w.subscription(w.channel, outbox.SubscriptionConfig{Group: name}), Config{Lease: lease}, def))
+			w.run(w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{Group: name}), Config{Lease: lease}, def))
 			f.append(10)
 			w.awaitAndCheckChild(f, name)
 			<-time.After(time.Until(frozenAt.Add(2 * lease)))
@@ -121,14 +121,14 @@ func TestTopicOvertakenOwnerIsFenced(t *testing.T) {
 	w := newTopicFixture(t, crashCounts)
 	w.registerGroup(crashCounts.Name, crashCounts)
 	b := &pipeBroker{}
-	w.run(w.relay(multiPublisher{b, w.channel}, outbox.Config{}))
+	w.run(w.relay(multiPublisher{b, w.channel}, delivery.Config{}))
 	f := w.traffic()
 	frozen := w.spawnFollower(t, b, crashCounts.Name, "applied:2:stop", "5m 5") // no lease expires or is renewed during the test
 	f.appendUntilLine(frozen, "at applied")
 	if n := w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE consumer = $1", crashCounts.Name); n != 1 {
 		t.Fatalf("%d leases expired, want 1", n)
 	}
-	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Group: crashCounts.Name}), Config{}, crashCounts)
+	w.follow(w.subscription(w.channel, delivery.SubscriptionConfig{Group: crashCounts.Name}), Config{}, crashCounts)
 	f.append(10)
 	w.awaitAndCheckChild(f, crashCounts.Name)
 	frozen.Resume()
@@ -149,7 +149,7 @@ func TestTopicSharedGroupLosesNoEvent(t *testing.T) {
 	w.registerGroup(crashStrict.Name, crashStrict)
 	w.registerGroup(crashCounts.Name, crashCounts)
 	b := &pipeBroker{shared: true}
-	w.run(w.relay(b, outbox.Config{}))
+	w.run(w.relay(b, delivery.Config{}))
 	w.spawnFollower(t, b, crashStrict.Name, "", "10s 50").WaitForLine("running")
 	w.spawnFollower(t, b, crashCounts.Name, "", "10s 50").WaitForLine("running")
 	f := w.traffic()
@@ -166,8 +166,8 @@ func TestTopicSurvivesPostgresCrash(t *testing.T) {
 	server, pool := livetest.Server(t)
 	p, v := strictProjection("survivor"), counts("survivor_view")
 	w := openTopicFixture(t, pool, p, v)
-	w.run(w.relay(w.channel, outbox.Config{BatchSize: 20}))
-	s := w.subscription(w.channel, outbox.SubscriptionConfig{Silence: 300 * time.Millisecond})
+	w.run(w.relay(w.channel, delivery.Config{BatchSize: 20}))
+	s := w.subscription(w.channel, delivery.SubscriptionConfig{Silence: 300 * time.Millisecond})
 	at, crash := make(chan string), atomic.Pointer[string]{}
 	w.follow(s, Config{BatchSize: 10, probe: func(point string) {
 		if want := crash.Load(); want != nil && *want == point && crash.CompareAndSwap(want, nil) {

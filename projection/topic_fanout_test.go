@@ -10,6 +10,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -81,10 +82,10 @@ func TestTopicFanOut(t *testing.T) {
 	t.Parallel()
 	shipping, billing, search := loggingProjection("shipping"), loggingProjection("billing"), loggingProjection("search")
 	w := newTopicFixture(t, shipping, billing, search)
-	w.run(w.relay(w.channel, outbox.Config{}))
-	groups := map[string]*outbox.Subscription{}
+	w.run(w.relay(w.channel, delivery.Config{}))
+	groups := map[string]*delivery.Subscription{}
 	begin := func(p Projection) (stop func()) {
-		groups[p.Name] = w.subscription(w.channel, outbox.SubscriptionConfig{Group: p.Name, Silence: longInterval})
+		groups[p.Name] = w.subscription(w.channel, delivery.SubscriptionConfig{Group: p.Name, Silence: longInterval})
 		return w.follow(groups[p.Name], Config{}, p)
 	}
 	begin(shipping)

@@ -16,9 +16,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // topicAll carries every event, and topicSome only the removals.
@@ -71,19 +71,19 @@ func (w *topicFixture) run(component interface{ Run(context.Context) error }) (s
 	return livetest.Start(w.t, component.Run)
 }
 
-func (w *topicFixture) relay(p message.Publisher, cfg outbox.Config) *outbox.Relay {
+func (w *topicFixture) relay(p message.Publisher, cfg delivery.Config) *delivery.Relay {
 	w.t.Helper()
-	r, err := outbox.NewRelay(w.pool, w.store.Outbox(), p, cfg)
+	r, err := delivery.NewRelay(w.pool, w.store.Outbox(), p, cfg)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return r
 }
 
-func (w *topicFixture) subscription(from message.Subscriber, cfg outbox.SubscriptionConfig) *outbox.Subscription {
+func (w *topicFixture) subscription(from message.Subscriber, cfg delivery.SubscriptionConfig) *delivery.Subscription {
 	w.t.Helper()
 	cfg.Topic, cfg.Group = cmp.Or(cfg.Topic, topicAll), cmp.Or(cfg.Group, "tests")
-	s, err := outbox.NewSubscription(w.store.Outbox(), from, cfg)
+	s, err := delivery.NewSubscription(w.store.Outbox(), from, cfg)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -101,14 +101,14 @@ func (w *topicFixture) runnerOn(from Source, cfg Config, defs ...Definition) *Ru
 }
 
 // follow runs projections on a subscription, and returns when they have subscribed.
-func (w *topicFixture) follow(s *outbox.Subscription, cfg Config, defs ...Definition) (stop func()) {
+func (w *topicFixture) follow(s *delivery.Subscription, cfg Config, defs ...Definition) (stop func()) {
 	w.t.Helper()
 	stop = w.run(w.runnerOn(s, cfg, defs...))
 	w.awaitFollowing(s)
 	return stop
 }
 
-func (w *topicFixture) awaitFollowing(s *outbox.Subscription) {
+func (w *topicFixture) awaitFollowing(s *delivery.Subscription) {
 	w.t.Helper()
 	livetest.Eventually(w.t, "the subscription follows", func() bool { return s.Health(context.Background()).State == "following" })
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -30,7 +31,7 @@ func TestTopicAdvancesWithoutHeadMessages(t *testing.T) {
 	t.Parallel()
 	v := removalCounts("gone")
 	w := newTopicFixture(t, v)
-	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: longInterval})
+	s := w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome, Silence: longInterval})
 	w.follow(s, Config{}, v)
 	var heads atomic.Int64
 	w.run(w.relay(filteringPublisher{w.channel, func(kind outbox.Kind) bool {
@@ -38,7 +39,7 @@ func TestTopicAdvancesWithoutHeadMessages(t *testing.T) {
 			heads.Add(1)
 		}
 		return kind != outbox.KindHead
-	}}, outbox.Config{}))
+	}}, delivery.Config{}))
 	const events = 10
 	for i := range events {
 		w.wait(w.append(fmt.Sprint(i), removed{1}, added{1}), v) // the second event is not on the topic
@@ -55,8 +56,8 @@ func TestTopicDoesNotSkipLostMessage(t *testing.T) {
 	t.Parallel()
 	v := removalCounts("gone")
 	w := newTopicFixture(t, v)
-	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: longInterval}), Config{}, v)
-	w.run(w.relay(filteringPublisher{w.channel, func(kind outbox.Kind) bool { return kind == outbox.KindHead }}, outbox.Config{}))
+	w.follow(w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome, Silence: longInterval}), Config{}, v)
+	w.run(w.relay(filteringPublisher{w.channel, func(kind outbox.Kind) bool { return kind == outbox.KindHead }}, delivery.Config{}))
 	w.wait(w.append("s", added{1}), v)
 	w.wait(w.append("s", removed{7}, added{1}), v)
 	if row := rowsOf(w.fixture, v)["s"]; row.Sum != -7 {

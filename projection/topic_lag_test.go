@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // Only the messages of the topic that a projection follows count as its lag.
@@ -14,9 +14,9 @@ func TestTopicLagCountsOnlyItsMessages(t *testing.T) {
 	t.Parallel()
 	some, all := removalCounts("of_some"), removalCounts("of_all")
 	w := newTopicFixture(t, some, all)
-	stopRelay := w.run(w.relay(w.channel, outbox.Config{}))
-	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome})
-	both := w.subscription(w.channel, outbox.SubscriptionConfig{})
+	stopRelay := w.run(w.relay(w.channel, delivery.Config{}))
+	s := w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome})
+	both := w.subscription(w.channel, delivery.SubscriptionConfig{})
 	runners := []*Runner{w.runnerOn(s, Config{}, some), w.runnerOn(both, Config{}, all)}
 	lag := func(i int) Lag {
 		t.Helper()

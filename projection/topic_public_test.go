@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -130,9 +131,9 @@ func TestTopicOfPublicMessages(t *testing.T) {
 		}
 	}
 	round(0) // read from the outbox
-	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: "public", Silence: longInterval})
+	s := w.subscription(w.channel, delivery.SubscriptionConfig{Topic: "public", Silence: longInterval})
 	stop := w.follow(s, Config{}, p)
-	w.run(w.relay(w.channel, outbox.Config{}))
+	w.run(w.relay(w.channel, delivery.Config{}))
 	check()
 	round(100) // delivered by the broker
 	check()

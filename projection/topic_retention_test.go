@@ -10,6 +10,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -59,9 +60,9 @@ func TestTopicRetainsRowsForEveryGroup(t *testing.T) {
 	t.Parallel()
 	steady, resting := loggingProjection("steady"), loggingProjection("resting")
 	w := newTopicFixture(t, steady, resting)
-	w.run(w.relay(w.channel, outbox.Config{}))
-	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Group: "steady"}), Config{}, steady)
-	stop := w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Group: "resting"}), Config{}, resting)
+	w.run(w.relay(w.channel, delivery.Config{}))
+	w.follow(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "steady"}), Config{}, steady)
+	stop := w.follow(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "resting"}), Config{}, resting)
 	w.wait(w.appendNumbers(1, 20), steady, resting)
 	w.awaitCaughtUp("resting")
 	stop()
@@ -72,7 +73,7 @@ func TestTopicRetainsRowsForEveryGroup(t *testing.T) {
 	if n := w.outboxRows(); n != 30 {
 		t.Errorf("%d rows are left, want the 30 that one group has not consumed", n)
 	}
-	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Group: "resting"}), Config{}, resting)
+	w.follow(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "resting"}), Config{}, resting)
 	w.wait(w.appendNumbers(51, 51), steady, resting)
 	w.awaitCaughtUp("steady")
 	w.awaitCaughtUp("resting")
@@ -99,9 +100,9 @@ func TestTopicGroupIsLostAfterRetention(t *testing.T) {
 	firstWhole, firstPart, firstHead := loggingProjection("first_whole"), loggingProjection("first_part"), loggingProjection("first_head")
 	w := newTopicFixture(t, steady, whole, part, firstWhole, firstPart, firstHead)
 	var lines livetest.LogBuffer
-	w.run(w.relay(w.channel, outbox.Config{CleanEvery: 100 * time.Millisecond, Retention: retention, Logger: lines.Logger()}))
-	subscribe := func(p Projection, catchUp Source, start outbox.Start) *outbox.Subscription {
-		return w.subscription(w.channel, outbox.SubscriptionConfig{Group: "of_" + p.Name, CatchUp: catchUp, StartAt: start})
+	w.run(w.relay(w.channel, delivery.Config{CleanEvery: 100 * time.Millisecond, Retention: retention, Logger: lines.Logger()}))
+	subscribe := func(p Projection, catchUp Source, start outbox.Start) *delivery.Subscription {
+		return w.subscription(w.channel, delivery.SubscriptionConfig{Group: "of_" + p.Name, CatchUp: catchUp, StartAt: start})
 	}
 	w.follow(subscribe(steady, nil, 0), Config{}, steady)
 	stopWhole := w.follow(subscribe(whole, w.store.Log(), 0), Config{}, whole)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // A projection that stops during shutdown still records the reason and releases its lease, so the next process need not
@@ -24,7 +24,7 @@ func TestStopDuringShutdownIsRecorded(t *testing.T) {
 	})
 	w := newTopicFixture(t, p)
 	token := w.append("s", added{1})
-	r := w.runnerOn(w.subscription(w.channel, outbox.SubscriptionConfig{}), Config{OnFailure: Stop, Attempts: 1, Lease: time.Minute}, p)
+	r := w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{}), Config{OnFailure: Stop, Attempts: 1, Lease: time.Minute}, p)
 	stop := w.run(r)
 	<-entered
 	tx, err := w.pool.Begin(t.Context()) // its lock delays the recording of the stop

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // A projection alternates between the log and a topic while events are appended, and loses or duplicates none. It
@@ -18,7 +18,7 @@ func TestSwitchBetweenLogAndTopic(t *testing.T) {
 	t.Parallel()
 	p, v := strictProjection("switched"), counts("switched_view")
 	w := newTopicFixture(t, p, v)
-	w.run(w.relay(w.channel, outbox.Config{BatchSize: 20, HeadEvery: longInterval}))
+	w.run(w.relay(w.channel, delivery.Config{BatchSize: 20, HeadEvery: longInterval}))
 	f := w.traffic()
 	f.append(10)
 	for round := range max(testscale.N(8), 4) {
@@ -26,7 +26,7 @@ func TestSwitchBetweenLogAndTopic(t *testing.T) {
 		known := f.token.Marks()[0].Position.Ordinal() // later appends have higher positions
 		moved := func() bool { return w.checkpointOf(p.Name) > known }
 		if round%2 == 1 {
-			from = w.subscription(w.channel, outbox.SubscriptionConfig{CatchUp: w.store.Log(), Silence: longInterval})
+			from = w.subscription(w.channel, delivery.SubscriptionConfig{CatchUp: w.store.Log(), Silence: longInterval})
 			moved = func() bool {
 				return queryValue[int](w.fixture, "SELECT count(DISTINCT consumer)::int FROM daybook.checkpoints") == 2
 			}
@@ -54,11 +54,11 @@ func TestIncompatibleSourceStopsProjection(t *testing.T) {
 	ofLog, ofAll, ofSome := strictProjection("of_log"), strictProjection("of_all"), strictProjection("of_some")
 	w := newTopicFixture(t, ofLog, ofAll, ofSome)
 	w.registerGroup("tests", ofAll)
-	w.run(w.relay(w.channel, outbox.Config{}))
+	w.run(w.relay(w.channel, delivery.Config{}))
 	sources := map[string]Source{
 		"the log":            w.store.Log(),
-		"topic " + topicAll:  w.subscription(w.channel, outbox.SubscriptionConfig{}),
-		"topic " + topicSome: w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome}),
+		"topic " + topicAll:  w.subscription(w.channel, delivery.SubscriptionConfig{}),
+		"topic " + topicSome: w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome}),
 	}
 	f := w.traffic()
 	for first, p := range map[string]Projection{"the log": ofLog, "topic " + topicAll: ofAll, "topic " + topicSome: ofSome} {
@@ -101,8 +101,8 @@ func TestIncompatibleSourceStopsProjection(t *testing.T) {
 func TestSubscriptionCarries(t *testing.T) {
 	t.Parallel()
 	w := newTopicFixture(t)
-	whole := w.subscription(w.channel, outbox.SubscriptionConfig{CatchUp: w.store.Log()})
-	part := w.subscription(w.channel, outbox.SubscriptionConfig{})
+	whole := w.subscription(w.channel, delivery.SubscriptionConfig{CatchUp: w.store.Log()})
+	part := w.subscription(w.channel, delivery.SubscriptionConfig{})
 	//lint:ignore SA1019 Carries is deprecated only for applications.
 	if got := fmt.Sprintf("%q %q", whole.Carries(), part.Carries()); got != `"" "topic all"` {
 		t.Errorf("Carries returned %s, want the whole log and then the topic", got)

@@ -8,6 +8,7 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -20,8 +21,8 @@ func TestTopicStartsAtHeadOnlyOnce(t *testing.T) {
 	t.Parallel()
 	view := loggingProjection("fresh")
 	w := newTopicFixture(t, view)
-	w.run(w.relay(w.channel, outbox.Config{}))
-	source := w.subscription(w.channel, outbox.SubscriptionConfig{StartAt: outbox.AtHead, Group: "of_fresh"})
+	w.run(w.relay(w.channel, delivery.Config{}))
+	source := w.subscription(w.channel, delivery.SubscriptionConfig{StartAt: outbox.AtHead, Group: "of_fresh"})
 	stop := w.follow(source, Config{}, view)
 	livetest.Eventually(t, "the group is registered", func() bool { return w.groupState("of_fresh") == "following" })
 	stop()
@@ -39,9 +40,9 @@ func TestTopicCatchUpRegistersGroup(t *testing.T) {
 	t.Parallel()
 	view, late := loggingProjection("caught"), loggingProjection("too_late")
 	w := newTopicFixture(t, view, late)
-	w.run(w.relay(w.channel, outbox.Config{CleanEvery: 20 * time.Millisecond}))
+	w.run(w.relay(w.channel, delivery.Config{CleanEvery: 20 * time.Millisecond}))
 	token := w.appendNumbers(1, 5)
-	r := w.runnerOn(w.subscription(w.channel, outbox.SubscriptionConfig{Group: "of_caught"}), Config{}, view)
+	r := w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "of_caught"}), Config{}, view)
 	if err := r.CatchUp(t.Context(), token); err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +55,7 @@ func TestTopicCatchUpRegistersGroup(t *testing.T) {
 	livetest.Eventually(t, "the rows are gone", func() bool { return w.outboxRows() <= 1 })
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	err := w.runnerOn(w.subscription(w.channel, outbox.SubscriptionConfig{Group: "of_late"}), Config{}, late).CatchUp(ctx, token)
+	err := w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "of_late"}), Config{}, late).CatchUp(ctx, token)
 	var stopped *StoppedError
 	if !errors.As(err, &stopped) || ctx.Err() != nil {
 		t.Errorf("CatchUp on deleted messages returned %v, want a StoppedError", err)

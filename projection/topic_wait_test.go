@@ -11,9 +11,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // removalCounts returns a view that counts removals, which are on both topics.
@@ -35,9 +35,9 @@ func TestWaitForEventOutsideTopic(t *testing.T) {
 			v := removalCounts("gone")
 			w := newTopicFixture(t, v)
 			if c.relay {
-				w.run(w.relay(w.channel, outbox.Config{}))
+				w.run(w.relay(w.channel, delivery.Config{}))
 			}
-			s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: c.silence})
+			s := w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome, Silence: c.silence})
 			w.follow(s, Config{Lease: time.Hour}, v) // no renewal or new term moves the checkpoint
 			for n := range int64(5) {                // the view has not handled any event yet
 				w.wait(w.append("s", added{n}), v)
@@ -71,8 +71,8 @@ func TestTopicWaitInsideHandler(t *testing.T) {
 		return nil
 	})
 	w = newTopicFixture(t, p)
-	w.run(w.relay(w.channel, outbox.Config{}))
-	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Silence: longInterval}), Config{}, p)
+	w.run(w.relay(w.channel, delivery.Config{}))
+	w.follow(w.subscription(w.channel, delivery.SubscriptionConfig{Silence: longInterval}), Config{}, p)
 	first := w.append("s", added{1})
 	token.Store(&first)
 	w.wait(first, p)
@@ -124,8 +124,8 @@ func TestTopicShutdownUnderLoad(t *testing.T) {
 		}
 	}()
 	for range 3 {
-		stopRelay := w.run(w.relay(w.channel, outbox.Config{BatchSize: 20}))
-		s := w.subscription(w.channel, outbox.SubscriptionConfig{Buffer: 50})
+		stopRelay := w.run(w.relay(w.channel, delivery.Config{BatchSize: 20}))
+		s := w.subscription(w.channel, delivery.SubscriptionConfig{Buffer: 50})
 		stop := w.follow(s, Config{BatchSize: 50}, watching, v)
 		was := w.checkpointOf(v.Name)
 		livetest.Eventually(t, "the view advances", func() bool { return w.checkpointOf(v.Name) > was && s.Stats().Received > 0 })
@@ -133,10 +133,10 @@ func TestTopicShutdownUnderLoad(t *testing.T) {
 		stopRelay()
 	}
 
-	stopRelay := w.run(w.relay(w.channel, outbox.Config{}))
+	stopRelay := w.run(w.relay(w.channel, delivery.Config{}))
 	running, end := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	r := w.runnerOn(w.subscription(w.channel, outbox.SubscriptionConfig{CatchUp: w.store.Log()}), Config{Timeout: time.Hour}, stuck)
+	r := w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{CatchUp: w.store.Log()}), Config{Timeout: time.Hour}, stuck)
 	go func() { done <- r.Run(running) }()
 	select {
 	case <-entered:

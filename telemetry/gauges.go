@@ -146,7 +146,7 @@ func newStateGauges(in *instruments) stateGauges {
 		progress:        in.gauge("projection.rebuild.progress", "1", "Share of the log that a projection version has passed."),
 		consumerState:   in.gauge("consumer.state", "{consumer}", "1 for the current state of a saga, relay, dispatcher or inbox."),
 		consumerLag:     in.gauge("consumer.lag", "s", lag),
-		waiting:         in.gauge("command.waiting", "{command}", "Asynchronous commands that have had to wait, by reason; estimated above 10,000."),
+		waiting:         in.gauge("command.waiting", "{command}", "Queued commands that have had to wait, by reason; estimated above 10,000."),
 		waitingAge:      in.gauge("command.waiting.age", "s", "Age of the oldest of those commands."),
 		outbox:          in.gauge("outbox.pending", "{message}", "Messages that the relay has not passed, including commands and saga replies."),
 		outboxAge:       in.gauge("outbox.oldest.age", "s", "Age of the oldest unpublished message."),

@@ -83,7 +83,7 @@ func newWorkMetrics(in *instruments, app attach.App) *workMetrics {
 		processed: in.counter("projection.processed.events", "{event}", "Events in committed batches, including rebuilds and blocked events.", projectionLabel),
 		sent:      in.counter("outbox.published.messages", "{message}", "Messages that the broker accepted from the relay."),
 
-		queueFailures: in.counter("command.queue.failures", "{command}", "Asynchronous commands that failed and are not retried.", commandLabel),
+		queueFailures: in.counter("command.queue.failures", "{command}", "Queued commands that failed and are not retried.", commandLabel),
 	}
 }
 

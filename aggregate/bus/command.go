@@ -51,12 +51,12 @@ type Command struct {
 	// To is the address that the sender gave with the option [To]. The bus derives Target from it. Handlers read
 	// Target.
 	To string
-	// Target is the ordering key of an asynchronous command, usually a stream ID. Commands with the same target are
+	// Target is the ordering key of a queued command, usually a stream ID. Commands with the same target are
 	// executed in the order in which they were sent. A command without a target is unordered.
 	Target string
 	// Undoes is the ID of the command that this command compensates, or zero. See the option [Undoes].
 	Undoes uuid.UUID
-	// ReplyTo is the topic to which the result of an asynchronous command is published. If it is empty, none is
+	// ReplyTo is the topic to which the result of a queued command is published. If it is empty, none is
 	// published.
 	ReplyTo string
 	// Metadata identifies the sender and the business transaction. Its headers carry the trace context; see [Trace].
@@ -153,7 +153,7 @@ func WithDeadline(t time.Time) SendOption { return func(c *Command) { c.Deadline
 // WithClass sets the command's priority under overload; see [Admit].
 func WithClass(class admission.Class) SendOption { return func(c *Command) { c.Class = class } }
 
-// ReplyTo sets the topic to which the result of an asynchronous command is published.
+// ReplyTo sets the topic to which the result of a queued command is published.
 func ReplyTo(topic string) SendOption { return func(c *Command) { c.ReplyTo = topic } }
 
 // WithMetadata sets the command's metadata. Fields that are empty in m keep their values from the context.

@@ -66,6 +66,6 @@
 //	*PanicError                  fix the bug; the log has the stack
 //	*KeyUnusedError              fix the handler, or declare its type WithoutKey
 //
-// Other errors come from package [aggregate]. For asynchronous commands, see [Operations] and
+// Other errors come from package [aggregate]. For queued commands, see [Operations] and
 // [github.com/daybook-go/daybook/outbox/commands]. For HTTP, see [github.com/daybook-go/daybook/aggregate/commandhttp].
 package bus

@@ -27,7 +27,7 @@ func Refuse(code string, err error) error {
 	return &sentinel.Refusal{Code: safetext.Truncate(code, maxCode), Err: err}
 }
 
-// Permanent marks a handler's error as a failure that retries cannot fix. An asynchronous command then fails at once.
+// Permanent marks a handler's error as a failure that retries cannot fix. A queued command then fails at once.
 // Unlike a refusal, the command may have had external effects, so a saga undoes its step. This holds even if err is
 // the refusal of another command or append. A refusal that is stored under the command's own key remains a refusal
 // to the sender, but its step is undone too.

@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// Limit bounds how fast asynchronous commands are executed, in all processes and shards together. Use it to protect a
+// Limit bounds how fast queued commands are executed, in all processes and shards together. Use it to protect a
 // provider, or to stay within its quota. A zero field sets no bound. Do not change a Limit after passing it to [WithLimit].
 //
 // Tenants take turns. A tenant whose calls may hang does not get the last free place, so that it cannot make the others

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// OperationState is the state of an asynchronous command.
+// OperationState is the state of a queued command.
 type OperationState string
 
 // The states of an operation. The last four are final.
@@ -36,7 +36,7 @@ func (s OperationState) Finished() bool {
 	return s == OperationDone || s == OperationRefused || s == OperationExpired || s == OperationFailed
 }
 
-// Operation is the status of an asynchronous command.
+// Operation is the status of a queued command.
 type Operation struct {
 	// ID identifies the operation within its Scope. It is the ID of the first command accepted under the idempotency
 	// key.
@@ -72,7 +72,7 @@ type Operation struct {
 // Finished reports whether the operation is in a final state.
 func (o Operation) Finished() bool { return o.State.Finished() }
 
-// Operations queues asynchronous commands and reports their status. An App's Queue method returns an implementation.
+// Operations queues queued commands and reports their status. An App's Queue method returns an implementation.
 // Implementations must be safe for concurrent use.
 type Operations interface {
 	// Enqueue stores the command durably and returns the ID of its operation. The command must have Data; see

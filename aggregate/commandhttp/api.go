@@ -37,7 +37,7 @@ type API struct {
 //
 //	GET /problems         all problem types
 //	GET /problems/{name}  one problem type
-//	GET /operations/{id}  the state of an asynchronous command, if Config.Operations is set
+//	GET /operations/{id}  the state of a queued command, if Config.Operations is set
 //
 // An operation is a JSON object with the fields id, state, progress, note, result, problem, token, etag, accepted,
 // started, changed, finished, deadline and links. Fields without a value are omitted. The state is accepted, running,

@@ -89,15 +89,15 @@ type Endpoint[C any] struct {
 	// that a duplicate request gets the same body. The default returns Reply.Result. GET /operations/{id} does not use
 	// Render: it shows the handler's result.
 	Render func(reply bus.Reply) any
-	// Result decodes the stored result of an asynchronous command for Render. By default, Render receives a result of
+	// Result decodes the stored result of a queued command for Render. By default, Render receives a result of
 	// [aggregate.Returns] in its declared type, and another JSON result as a [json.RawMessage]. Other results are dropped.
 	Result func(contentType string, data []byte) (any, error)
 	// Explain converts the command's error to a problem, or returns nil to use the default. It runs before
 	// Config.ExplainRefusal and the registry. For a duplicate of a refused request, err is an
-	// [*aggregate.RefusedError], which has only a code and a text. Explain is not called for asynchronous commands. Use
+	// [*aggregate.RefusedError], which has only a code and a text. Explain is not called for queued commands. Use
 	// Config.ExplainRefusal to give a refusal the same response in all these cases.
 	Explain func(err error, c C) *Problem
-	// Within is how long an asynchronous command may wait to start before it expires. The default is no limit.
+	// Within is how long a queued command may wait to start before it expires. The default is no limit.
 	Within time.Duration
 }
 

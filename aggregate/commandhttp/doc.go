@@ -1,5 +1,5 @@
 // Package commandhttp serves commands and queries as a JSON API, using only net/http. It handles idempotency keys,
-// optimistic concurrency, asynchronous commands, read-your-writes and load shedding through HTTP headers.
+// optimistic concurrency, queued commands, read-your-writes and load shedding through HTTP headers.
 //
 // # Use with App
 //

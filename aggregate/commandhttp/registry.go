@@ -21,7 +21,7 @@ type ProblemType struct {
 	// only by Code or by Problem.Kind.
 	For error
 	// Code is the error's code in [aggregate.Refuses], if it has one. It appears as the problem's rule, and selects
-	// this type for the refusal of an asynchronous command.
+	// this type for the refusal of a queued command.
 	Code string
 }
 

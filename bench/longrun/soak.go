@@ -148,7 +148,7 @@ func Soak(ctx context.Context, pool *pgxpool.Pool, length, retention time.Durati
 func newSoak(pool *pgxpool.Pool, retention time.Duration) *soak {
 	cfg := daybook.Config{Logger: slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	cfg.Store.KeepKeys, cfg.Sagas.KeepEnded, cfg.Commands.KeepOperations, cfg.Relay.Retention = retention, retention, retention, retention
-	inner.Of(&cfg).Commands.CleanEvery, cfg.Relay.CleanEvery = retention/3, retention/3
+	inner.Of(&cfg).Commands.CleanEvery, inner.Of(&cfg).RelayCleanEvery = retention/3, retention/3
 	s := &soak{App: daybook.New(pool, cfg), pool: pool}
 	sales := daybook.Aggregate(s.App, aggregate.Define("sale", func(n int, _ saleEvent) int { return n + 1 }, saleEvents))
 	daybook.Command(s.App, "sale.open", sales, func(c sale, _ int) ([]saleEvent, error) { return []saleEvent{saleOpened(c)}, nil })

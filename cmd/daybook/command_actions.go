@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 )
 
-// commandAction is a retry or cancellation of asynchronous commands, with its flags.
+// commandAction is a retry or cancellation of queued commands, with its flags.
 type commandAction struct {
 	*settings
 	actionFlags

@@ -17,7 +17,7 @@ func traceCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "trace CORRELATION",
 		Short: "Show the events and commands of one request as a tree",
-		Long: `Show the sagas, events and asynchronous commands of a correlation ID, each below its cause.
+		Long: `Show the sagas, events and queued commands of a correlation ID, each below its cause.
 "daybook stream show" prints correlation IDs. For an event without one, give the event's ID.
 A saga is listed if it sent one of the commands or has the key of one of the streams.
 

@@ -146,7 +146,7 @@ func (s *Store) rotateOutcomes(ctx context.Context) error {
 	}
 	held := turned == nil
 	if warned := s.rotation.warned.Swap(held); held && !warned {
-		s.cfg.Logger.Warn("daybook: expired idempotency keys are retained while older asynchronous commands are unfinished: run a dispatcher, and see `daybook command list`")
+		s.cfg.Logger.Warn("daybook: expired idempotency keys are retained while older queued commands are unfinished: run a dispatcher, and see `daybook command list`")
 	} else if !held && *turned {
 		s.cfg.Logger.Info("daybook: removed idempotency keys older than Config.KeepKeys", "keep", s.cfg.KeepKeys)
 	}

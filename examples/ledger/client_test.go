@@ -261,7 +261,7 @@ func TestClientSession(t *testing.T) {
 		"GET /entries/{key} 304", "PUT /accounts/{name} 412", "PUT /accounts/{name} 428", "POST /entries/{key}/reversal 409")
 }
 
-// The server accepts asynchronous commands while no worker runs. A worker executes them when it starts.
+// The server accepts queued commands while no worker runs. A worker executes them when it starts.
 func TestAsyncCommands(t *testing.T) {
 	exampletest.Long(t)
 	t.Parallel()

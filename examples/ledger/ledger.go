@@ -40,7 +40,7 @@ type ledger struct {
 // mode selects the workers that a subcommand runs. The zero value starts none.
 type mode struct {
 	reports  source // keep the read models up to date from this source
-	dispatch bool   // execute asynchronous commands
+	dispatch bool   // execute queued commands
 }
 
 func (m mode) roles() []daybook.Role {

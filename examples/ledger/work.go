@@ -18,7 +18,7 @@ func (p *program) workCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:   "work",
 		Short: "Run the relay, the projections and the command dispatcher",
-		Long: `Publish events, update the read models and execute asynchronous commands, until
+		Long: `Publish events, update the read models and execute queued commands, until
 interrupted or terminated.
 
 Run it beside "ledger serve". Several instances may run: they share the work and

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/integration"
 	"github.com/daybook-go/daybook/internal/messaging/broker"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -71,7 +72,7 @@ func runRole(ctx context.Context, c Clients, r role, out io.Writer) error {
 func runRelay(ctx context.Context, c Clients, r role, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
 	publisher := integration.Publisher(func() (message.Publisher, error) { return c.Publisher(r.Broker) })
 	lanes, batch := publishLimits(c, r.Broker)
-	relay, err := outbox.NewRelay(pool, store.Outbox(), batchPublisher{errorLoggingPublisher{publisher, c.Classify, out}, batch}, outbox.Config{
+	relay, err := delivery.NewRelay(pool, store.Outbox(), batchPublisher{errorLoggingPublisher{publisher, c.Classify, out}, batch}, delivery.Config{
 		Lease: lease, Logger: log, Classify: c.Classify, Lanes: lanes,
 	})
 	if err != nil {
@@ -104,11 +105,11 @@ func (p batchPublisher) MaxBatch() int { return p.batch }
 func runConsumer(ctx context.Context, c Clients, r role, m model, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
 	name := r.Name + "-" + m.name
 	subscriber := integration.Subscriber(func() (message.Subscriber, error) { return c.Subscriber(r.Broker, name) })
-	cfg := outbox.SubscriptionConfig{Topic: Topic, Group: "brokertest", Logger: log}
+	cfg := delivery.SubscriptionConfig{Topic: Topic, Group: "brokertest", Logger: log}
 	if m.catchUp {
 		cfg.CatchUp = store.Log()
 	}
-	stream, err := outbox.NewSubscription(store.Outbox(), subscriber, cfg)
+	stream, err := delivery.NewSubscription(store.Outbox(), subscriber, cfg)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -163,7 +164,7 @@ func (w *torture) awaitReceived(before map[string]outbox.Stats, events int64, la
 // awaitPublished waits until the relays have published every message.
 func (w *torture) awaitPublished() {
 	w.t.Helper()
-	relay, err := outbox.NewRelay(w.pool, w.store.Outbox(), unusedPublisher{}, outbox.Config{}) // used only to read the lag
+	relay, err := delivery.NewRelay(w.pool, w.store.Outbox(), unusedPublisher{}, delivery.Config{}) // used only to read the lag
 	if err != nil {
 		w.t.Fatal(err)
 	}

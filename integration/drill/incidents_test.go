@@ -72,7 +72,7 @@ var incidents = []incident{
 		},
 	},
 	{
-		name: "an asynchronous command fails for good", alert: waiting,
+		name: "a queued command fails for good", alert: waiting,
 		line: "command of type receipt.send has failed for good.*`daybook command retry ",
 		cause: func(s *site) func() {
 			s.begin(mailIsRefused)

@@ -19,9 +19,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -62,7 +62,7 @@ type application struct {
 
 	store        *postgres.Store
 	accounts     *aggregate.Repository[balance, deposited]
-	subscription *outbox.Subscription
+	subscription *delivery.Subscription
 	stop         func()
 
 	remote    *pgxpool.Pool
@@ -89,9 +89,9 @@ func (a *application) start() {
 	check(a.t, err)
 	a.t.Cleanup(store.Close)
 	a.store, a.accounts = store, aggregate.NewRepository(store, account, aggregate.WithCache(1<<20))
-	relay, err := outbox.NewRelay(a.pool, store.Outbox(), a.broker, outbox.Config{Lease: lease, Logger: a.log})
+	relay, err := delivery.NewRelay(a.pool, store.Outbox(), a.broker, delivery.Config{Lease: lease, Logger: a.log})
 	check(a.t, err)
-	a.subscription, err = outbox.NewSubscription(store.Outbox(), a.broker, outbox.SubscriptionConfig{Topic: topic, Group: "views", Logger: a.log})
+	a.subscription, err = delivery.NewSubscription(store.Outbox(), a.broker, delivery.SubscriptionConfig{Topic: topic, Group: "views", Logger: a.log})
 	check(a.t, err)
 	logRunner, err := projection.NewRunner(a.pool, store.Log(), projection.Config{Lease: lease, Logger: a.log}, fromLog)
 	check(a.t, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -55,7 +56,7 @@ func (s *services) startRelay() (stop func()) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	relay, err := outbox.NewRelay(s.publisherDB, s.store.Outbox(), p, outbox.Config{
+	relay, err := delivery.NewRelay(s.publisherDB, s.store.Outbox(), p, delivery.Config{
 		HeadTopics: []string{brokertest.Topic}, Lease: time.Second,
 	})
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/internal/messaging/broker"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -27,8 +28,8 @@ SELECT p, p, i % 64, 'orders', 'k' || i % 64, gen_random_uuid(), 'noted', 'text/
   FROM (SELECT nextval('daybook.log_position') AS p, i FROM generate_series(1, $1::int) i) x`, n, small, large)
 }
 
-func startRelay(t *testing.T, pool *pgxpool.Pool, url string, cfg outbox.Config) *outbox.Relay {
-	relay, err := outbox.NewRelay(pool, livetest.Store(t, pool, postgres.Config{}).Outbox(), defaults.Broker(t, url), cfg)
+func startRelay(t *testing.T, pool *pgxpool.Pool, url string, cfg delivery.Config) *delivery.Relay {
+	relay, err := delivery.NewRelay(pool, livetest.Store(t, pool, postgres.Config{}).Outbox(), defaults.Broker(t, url), cfg)
 	livetest.Check(t, err)
 	t.Cleanup(livetest.Start(t, relay.Run))
 	return relay
@@ -45,7 +46,7 @@ func TestRelaySendsOneMessageOfEachPartitionAtOnce(t *testing.T) {
 	if lanes := defaults.Broker(t, url).(*broker.Client).SmallMessageLanes(); lanes != 64 {
 		t.Errorf("got %d lanes, want 64", lanes)
 	}
-	startRelay(t, pool, url, outbox.Config{})
+	startRelay(t, pool, url, delivery.Config{})
 	for partitions := (map[string]bool{}); len(partitions) < 64; {
 		msg, err := received.NextMsg(livetest.Timeout)
 		livetest.Check(t, err)
@@ -90,7 +91,7 @@ func TestRelayKeepsOrderThroughFaults(t *testing.T) {
 			})
 			livetest.Check(t, errors.Join(err, s.conn.Flush()))
 			enqueue(t, pool, first, 10, 10_000)
-			relay := startRelay(t, pool, securedServer{host: proxy.Address(s.host)}.url("app"), outbox.Config{})
+			relay := startRelay(t, pool, securedServer{host: proxy.Address(s.host)}.url("app"), delivery.Config{})
 			livetest.Eventually(t, "the fault begins", failing.Load)
 			livetest.Check(t, watcher.Unsubscribe())
 			enqueue(t, pool, second, 10, 10_000)

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -44,7 +45,7 @@ func TestCloudEventsSDKReadsTheKafkaBinding(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer publisher.Close()
-	relay, err := outbox.NewRelay(pool, store.Outbox(), publisher, outbox.Config{HeadTopics: []string{topic}})
+	relay, err := delivery.NewRelay(pool, store.Outbox(), publisher, delivery.Config{HeadTopics: []string{topic}})
 	if err != nil {
 		t.Fatal(err)
 	}

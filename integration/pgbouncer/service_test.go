@@ -19,10 +19,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -186,7 +186,7 @@ func testInbox(s service) {
 		check(s.T, err)
 		background(s.T, in.Run)
 		livetest.Eventually(s.T, "the subscription", func() bool { return in.Lag().Subscribed })
-		relay, err := outbox.NewRelay(s.pool, s.store.Outbox(), broker, outbox.Config{})
+		relay, err := delivery.NewRelay(s.pool, s.store.Outbox(), broker, delivery.Config{})
 		check(s.T, err)
 		background(s.T, relay.Run)
 	})

@@ -57,7 +57,7 @@ type Config struct {
 	DB projection.Querier
 	// Gate limits concurrent requests. The default is no limit.
 	Gate *admission.Gate
-	// Operations queues asynchronous commands. If it is nil, all commands are synchronous.
+	// Operations queues queued commands. If it is nil, all commands are synchronous.
 	Operations bus.Operations
 	// Logger receives internal errors, and changes of readiness that /readyz detects. It never receives request bodies.
 	// The default is no logging.

@@ -17,7 +17,7 @@
 //	GET  /search                    the entries whose description matches: ?q=rent&limit=20&after=CURSOR
 //	GET  /balances                  all non-zero balances
 //	GET  /balances/{account}        one account's balances; empty for an unknown account
-//	GET  /operations/{id}           the status of an asynchronous command, as JSON or an event stream
+//	GET  /operations/{id}           the status of a queued command, as JSON or an event stream
 //	GET  /problems                  the problem types
 //	GET  /healthz                   200 while the process is running
 //	GET  /readyz                    200 if the store can append and read, otherwise 503

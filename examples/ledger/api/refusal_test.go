@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
-// startDispatcher executes asynchronous commands until the test ends.
+// startDispatcher executes queued commands until the test ends.
 func (w *fixture) startDispatcher(t *testing.T) {
 	t.Helper()
 	dispatcher, _ := newApp(t, w.pool, daybook.Config{Roles: []daybook.Role{daybook.Sagas}})

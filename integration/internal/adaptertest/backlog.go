@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -57,7 +58,7 @@ func (b *Backlog) append(stream string, n, size int) {
 // Publish runs a default relay. It checks that each valid event arrives once and in order, and that no other does.
 func (b *Backlog) Publish(to outbox.Broker) {
 	t := b.t
-	relay, err := outbox.NewRelay(b.pool, b.store.Outbox(), to, outbox.Config{})
+	relay, err := delivery.NewRelay(b.pool, b.store.Outbox(), to, delivery.Config{})
 	check(t, err)
 	defer livetest.Start(t, relay.Run)()
 	livetest.Until(t, b.pool, "the backlog is published", "SELECT coalesce(min(floor), 0) >= (SELECT max(position) FROM daybook.events) FROM daybook.segments")

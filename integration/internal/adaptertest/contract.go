@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
@@ -153,7 +154,7 @@ func relayAndInboxes(t *testing.T, b outbox.Broker) {
 	enqueue("Café 1", "b")
 	enqueue("large", strings.Repeat("x", 200_000))
 	// Without the broker's classifier, the large message would wait for retries instead of being parked.
-	relay, err := outbox.NewRelay(pool, store.Outbox(), b, outbox.Config{RetryBase: time.Hour, RetryCap: time.Hour})
+	relay, err := delivery.NewRelay(pool, store.Outbox(), b, delivery.Config{RetryBase: time.Hour, RetryCap: time.Hour})
 	check(t, err)
 	defer livetest.Start(t, relay.Run)()
 	letters, err := deadletter.New(pool, deadletter.Config{})

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
@@ -32,7 +33,7 @@ type pipeline struct {
 func startPipeline(t *testing.T, b outbox.Broker, topic string) *pipeline {
 	p := &pipeline{t: t, topic: topic, publisher: postgrestest.New(t), consumer: postgrestest.New(t)}
 	p.store = livetest.Store(t, p.publisher, postgres.Config{})
-	relay, err := outbox.NewRelay(p.publisher, p.store.Outbox(), b, outbox.Config{})
+	relay, err := delivery.NewRelay(p.publisher, p.store.Outbox(), b, delivery.Config{})
 	check(t, err)
 	livetest.Start(t, relay.Run)
 	livetest.Exec(t, p.consumer, "CREATE TABLE seen (data text PRIMARY KEY)")

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -203,7 +204,7 @@ func startLedger(t *testing.T, to outbox.Broker) (appendRound func()) {
 		}
 		return to.Classify(err)
 	}
-	relay, err := outbox.NewRelay(pool, store.Outbox(), refusing, outbox.Config{HeadTopics: []string{ledgerTopic}, Classify: classify})
+	relay, err := delivery.NewRelay(pool, store.Outbox(), refusing, delivery.Config{HeadTopics: []string{ledgerTopic}, Classify: classify})
 	check(t, err)
 	livetest.Start(t, relay.Run)
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{CorrelationID: correlation})

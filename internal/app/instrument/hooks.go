@@ -59,7 +59,7 @@ func From(ctx context.Context) *Hooks {
 // Telemetry does not count such a dispatch as an attempt.
 func SettleDeadline() time.Time { return time.Unix(0, 0) }
 
-// QueueFailure reports that an asynchronous command has failed and will not be retried.
+// QueueFailure reports that a queued command has failed and will not be retried.
 func (h *Hooks) QueueFailure(commandType string) {
 	if h != nil && h.ObserveQueueFailure != nil {
 		h.ObserveQueueFailure(commandType)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/broker"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -53,6 +54,8 @@ type Tuning struct {
 	Commands dispatch.Tuning
 	// ScheduleRefresh is scheduler.Config.Refresh.
 	ScheduleRefresh time.Duration
+	// RelayCleanEvery is delivery.Config.CleanEvery.
+	RelayCleanEvery time.Duration
 }
 
 // Aggregate is a registered aggregate type.
@@ -77,7 +80,7 @@ type Subscription struct {
 	// Readers are the only projections that consume the topic, unless it is empty.
 	Readers []consumer.Ref
 	// Active is nil until a worker of this process uses the subscription.
-	Active atomic.Pointer[outbox.Subscription]
+	Active atomic.Pointer[delivery.Subscription]
 }
 
 // Stats returns the subscription's counters in this process.

@@ -14,10 +14,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -104,13 +104,13 @@ func TestForgetRebuildsProjectionsOfATopic(t *testing.T) {
 			t.Parallel()
 			fx, channel := newPrivacyFixture(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 			t.Cleanup(func() { livetest.Check(t, channel.Close()) })
-			app, cfg := fx.newApp(), outbox.SubscriptionConfig{Topic: "cards", Group: "club"}
+			app, cfg := fx.newApp(), delivery.SubscriptionConfig{Topic: "cards", Group: "club"}
 			app.Publish("cards", channel)
 			store, err := fx.start(app).Open(t.Context())
 			if livetest.Check(t, err); catchUp {
 				cfg.CatchUp = store.Log()
 			}
-			topic, err := outbox.NewSubscription(store.Outbox(), channel, cfg)
+			topic, err := delivery.NewSubscription(store.Outbox(), channel, cfg)
 			livetest.Check(t, err)
 			projections := []projection.Definition{cardView("async", 1, false), mailingList("called", true, true), mailingList("rebuilt", true, false)}
 			livetest.Check(t, projection.Install(t.Context(), fx.pool, projections...))

@@ -14,12 +14,12 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -142,7 +142,7 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 		agrees("projection.Lag", l.Projection, l.Version, standing{l.Applied.Ordinal(), int64(l.Parked), l.Owner, l.Behind > 0 && l.Age > 0})
 	}
 
-	relay, err := outbox.NewRelay(pool, store.Outbox(), broker, outbox.Config{})
+	relay, err := delivery.NewRelay(pool, store.Outbox(), broker, delivery.Config{})
 	livetest.Check(t, err)
 	lag, err := relay.Lag(ctx)
 	livetest.Check(t, err)

@@ -132,7 +132,7 @@ func (w *world) config() daybook.Config {
 	cfg.Projections.OnFailure = w.release.onFailure
 	cfg.Commands.Attempts = 100 // also lifts the time limit of retries
 	inner.Of(&cfg).Commands.RetryClock = time.Now
-	cfg.Relay.CleanEvery = time.Hour // the feature cleanup decides when
+	inner.Of(&cfg).RelayCleanEvery = time.Hour // the feature cleanup decides when
 	cfg.Relay.Retention = 365 * day
 	cfg.Sagas.Attempts = 1
 	cfg.Sagas.Timeout = w.release.sagaTimeout

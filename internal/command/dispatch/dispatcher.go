@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/command/dispatch/watch"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -314,7 +315,7 @@ func (e *ShutdownError) Error() string {
 //	Missing string // the first missing table
 type NotInstalledError = outbox.NotInstalledError
 
-// Source supplies a dispatcher with commands. It is either [Local] or an [*outbox.Subscription] to [commands.Topic].
+// Source supplies a dispatcher with commands. It is either [Local] or an [*delivery.Subscription] to [commands.Topic].
 type Source interface {
 	consumer.Source
 	consumer.Beginner
@@ -332,14 +333,14 @@ const subscriberGroup = "dispatcher"
 // Local returns a source that reads commands directly from the outbox, without a relay or broker. Pass the result of a
 // separate call of store.Outbox() as rows.
 //
-// The alternative is an [outbox.Subscription] to [commands.Topic] that starts at the beginning and has no CatchUp. A program can
+// The alternative is an [delivery.Subscription] to [commands.Topic] that starts at the beginning and has no CatchUp. A program can
 // switch between the two at any restart without losing, repeating or reordering commands.
 //
 // A relay publishes commands and the replies to sagas even if no process reads them from the broker. If the store has
 // no relay, a dispatcher with this source removes finished commands and consumed saga replies from the outbox. It stops
 // at the first message that needs a relay.
-func Local(rows outbox.Rows) Source {
-	direct, err := outbox.NewDirect(rows, outbox.SubscriptionConfig{Topic: commands.Topic, Group: subscriberGroup})
+func Local(rows delivery.Rows) Source {
+	direct, err := delivery.NewDirect(rows, delivery.SubscriptionConfig{Topic: commands.Topic, Group: subscriberGroup})
 	if err != nil {
 		return nil // rows is nil, which NewDispatcher reports
 	}
@@ -347,6 +348,6 @@ func Local(rows outbox.Rows) Source {
 }
 
 type localSource struct {
-	*outbox.Direct
-	rows outbox.Rows
+	*delivery.Direct
+	rows delivery.Rows
 }

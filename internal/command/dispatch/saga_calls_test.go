@@ -10,13 +10,13 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/saga/flow"
-	"github.com/daybook-go/daybook/outbox"
 )
 
 // epochRows is a store with the given epochs, oldest first. It is unreachable if it has none.
 type epochRows struct {
-	outbox.Rows
+	delivery.Rows
 	epochs []uuid.UUID
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
@@ -45,7 +46,7 @@ import (
 // after the undo.
 type SagaSender struct {
 	bus        *bus.Bus
-	rows       outbox.Rows
+	rows       delivery.Rows
 	firstEpoch atomic.Pointer[uuid.UUID] // read at its first use
 }
 
@@ -58,7 +59,7 @@ var (
 // ForSagas returns the sender for a saga manager. b encodes the commands, so register every type that the sagas send
 // before creating the manager. The dispatcher may run in another process. Pass the result of a separate call of
 // store.Outbox() as rows. ForSagas panics if b or rows is nil.
-func ForSagas(b *bus.Bus, rows outbox.Rows) *SagaSender {
+func ForSagas(b *bus.Bus, rows delivery.Rows) *SagaSender {
 	switch {
 	case b == nil:
 		panic("commands: for sagas: the bus is nil: pass the result of bus.New")
@@ -197,7 +198,7 @@ const maxEnqueued = 10_000
 // Replies returns a source that reads a saga's replies from the beginning, and a function that decodes its messages.
 // The source needs no relay or broker, although a running relay publishes the topic too.
 func (s *SagaSender) Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
-	source, err := outbox.NewDirect(s.rows, outbox.SubscriptionConfig{Topic: sagaReplies(saga), Group: registry.SagaConsumer(saga)})
+	source, err := delivery.NewDirect(s.rows, delivery.SubscriptionConfig{Topic: sagaReplies(saga), Group: registry.SagaConsumer(saga)})
 	if err != nil {
 		return nil, nil, fmt.Errorf("commands: replies of saga %q: %w", saga, err)
 	}

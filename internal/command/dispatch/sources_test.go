@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -23,7 +24,7 @@ import (
 func (f *fixture) brokerSource() Source {
 	f.t.Helper()
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	relay, err := outbox.NewRelay(f.pool, f.store.Outbox(), channel, outbox.Config{})
+	relay, err := delivery.NewRelay(f.pool, f.store.Outbox(), channel, delivery.Config{})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -41,7 +42,7 @@ func (f *fixture) brokerSource() Source {
 			f.t.Error(err)
 		}
 	})
-	s, err := outbox.NewSubscription(f.store.Outbox(), channel, outbox.SubscriptionConfig{Topic: commands.Topic, Group: "broker"})
+	s, err := delivery.NewSubscription(f.store.Outbox(), channel, delivery.SubscriptionConfig{Topic: commands.Topic, Group: "broker"})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -90,7 +91,7 @@ func TestSwitchingSources(t *testing.T) {
 	if got := queryValue[string](f, "SELECT source FROM daybook.consumers WHERE consumer = 'commands'"); got != "topic commands" {
 		t.Errorf("the consumer's source is %q, want topic commands", got)
 	}
-	if stats := published.(*outbox.Subscription).Stats(); stats.Received == 0 {
+	if stats := published.(*delivery.Subscription).Stats(); stats.Received == 0 {
 		t.Error("nothing came through the broker")
 	}
 	f.start(f.dispatcher(published, Config{}))
@@ -100,12 +101,12 @@ func TestSwitchingSources(t *testing.T) {
 func TestNewDispatcherRejectsLossySources(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	for name, cfg := range map[string]outbox.SubscriptionConfig{
+	for name, cfg := range map[string]delivery.SubscriptionConfig{
 		"another topic":   {Topic: "orders", Group: "g"},
 		"without CatchUp": {Topic: commands.Topic, Group: "g", CatchUp: f.store.Log()},
 		"StartAt":         {Topic: commands.Topic, Group: "g", StartAt: outbox.AtHead},
 	} {
-		s, err := outbox.NewDirect(f.store.Outbox(), cfg)
+		s, err := delivery.NewDirect(f.store.Outbox(), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

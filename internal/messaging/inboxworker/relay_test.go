@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	relays "github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -95,9 +96,9 @@ func newShop(t *testing.T, fx *fixture, publisher message.Publisher) *shop {
 	return &shop{fx, store, pool, letters, &rejectingPublisher{Publisher: publisher, tried: map[string]int{}}}
 }
 
-func (s *shop) relay() *outbox.Relay {
+func (s *shop) relay() *relays.Relay {
 	s.t.Helper()
-	relay, err := outbox.NewRelay(s.shopPool, s.store.Outbox(), s.broker, outbox.Config{
+	relay, err := relays.NewRelay(s.shopPool, s.store.Outbox(), s.broker, relays.Config{
 		HeadTopics: []string{topic}, Classify: func(error) eventstore.FailureKind { return eventstore.Permanent },
 	})
 	if err != nil {

@@ -39,10 +39,10 @@ func (r *Reading) checkFailedCommands() {
 	if f.Count == 0 {
 		return
 	}
-	summary := fmt.Sprintf("An asynchronous command of type %s has failed for good.", f.Newest.Type)
+	summary := fmt.Sprintf("A queued command of type %s has failed for good.", f.Newest.Type)
 	remedy := "Fix the cause, then run " + suggest("daybook command retry %s", f.Newest.ID) + ", or give it up with `daybook command cancel`."
 	if f.Count > 1 {
-		summary = fmt.Sprintf("%d asynchronous commands have failed for good, the latest of type %s.", f.Count, f.Newest.Type)
+		summary = fmt.Sprintf("%d queued commands have failed for good, the latest of type %s.", f.Count, f.Newest.Type)
 		remedy = "See the errors with `daybook command list --state failed`, fix the cause, then retry or cancel each."
 	}
 	r.report(Problem{Detail: f.Newest.Error, Age: r.age(f.Oldest), failedType: f.Newest.Type}, Warning, CommandsFailed, summary, remedy)

@@ -53,7 +53,7 @@ type Reading struct {
 	OverdueTimers Backlog   `json:"overdue_timers"` // of sagas
 	Schedules     Schedules `json:"schedules"`
 	Erasures      Backlog   `json:"pending_erasures"`
-	// WaitingCommands holds the asynchronous commands that have had to wait, by their cause; see [WaitCauses].
+	// WaitingCommands holds the queued commands that have had to wait, by their cause; see [WaitCauses].
 	WaitingCommands map[queue.Cause]Backlog `json:"waiting_commands,omitempty"`
 	// Mirrors are ordered by name.
 	Mirrors []Mirror `json:"mirrors,omitempty"`

@@ -184,7 +184,7 @@ func TestProblems(t *testing.T) {
 			"The command dispatcher is retrying 2 commands of type charge, the oldest for 2m."},
 		{"lag that retries do not explain", sql{dispatcher, messages("commands", 3), retried}, "critical lag, warning commands_retrying", ""},
 		{"failed command", sql{`INSERT INTO failed_commands VALUES (gen_random_uuid(), 1, '', '', false, 5, now(), now(), '', 'charge', '', '', '', '', '', '', 'secret')`},
-			"warning commands_failed", "An asynchronous command of type charge has failed for good."},
+			"warning commands_failed", "A queued command of type charge has failed for good."},
 		{"quiet topic", sql{subscriber, behind, messages("saga-x-replies", 3)}, "", ""},
 		{"busy topic", sql{subscriber, messages("mail", 3), messages("saga-x-replies", 3)}, "critical lag, warning outbox_stale", "Projection mail v1 is 1h behind (3 events)."},
 		{"broker outage", sql{relay, messages("mail", 3)}, "critical outbox_stale", "The outbox has 3 unpublished messages, the oldest from 1h ago."},

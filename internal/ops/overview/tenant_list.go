@@ -33,7 +33,7 @@ type Tenant struct {
 	TenantKey
 	State tenancy.State
 	Since time.Time
-	// Commands counts the unfinished asynchronous commands, and DeadLetters the open ones.
+	// Commands counts the unfinished queued commands, and DeadLetters the open ones.
 	Commands, FailedCommands, DeadLetters int64
 	// Events is the number of events that wait in the consumer in which the tenant is furthest behind.
 	Events int64

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -76,13 +77,13 @@ func TestPendingAfterOutboxCleanup(t *testing.T) {
 	const unprocessed = "saga reactor has unprocessed events or replies"
 	d := greeters(1, undeclared)[0]
 	// setup returns a topic with one message, which the relay has published.
-	setup := func(t *testing.T, start outbox.Start) (*scriptFixture, *outbox.Direct) {
+	setup := func(t *testing.T, start outbox.Start) (*scriptFixture, *delivery.Direct) {
 		t.Parallel()
 		w := newScriptFixture(t, d)
 		w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 		w.open("one")
 		w.must(registry.Register(t.Context(), w.pool, registry.Ref{Name: "outbox-relay", Version: 1}, registry.Spec{Kind: "relay", Segments: 1, Start: w.position(1)}))
-		topic, err := outbox.NewDirect(w.store.Outbox(), outbox.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: start})
+		topic, err := delivery.NewDirect(w.store.Outbox(), delivery.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: start})
 		w.must(err)
 		return w, topic
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -162,10 +163,10 @@ func TestStartPositionOverABroker(t *testing.T) {
 			w.open("new")
 			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 			defer broker.Close()
-			relay, err := outbox.NewRelay(w.pool, w.store.Outbox(), broker, outbox.Config{})
+			relay, err := delivery.NewRelay(w.pool, w.store.Outbox(), broker, delivery.Config{})
 			w.must(err)
 			defer livetest.Start(t, relay.Run)()
-			topic, err := outbox.NewSubscription(w.store.Outbox(), broker, outbox.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: c.startAt})
+			topic, err := delivery.NewSubscription(w.store.Outbox(), broker, delivery.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: c.startAt})
 			w.must(err)
 			mustEqual(t, w.runGreeters(topic, d), c.want)
 		})

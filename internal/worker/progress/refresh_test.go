@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
@@ -21,7 +22,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
@@ -81,7 +81,7 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 	t.Parallel()
 	s, ctx := newRestingStore(t), t.Context()
 	store := livetest.Store(t, s.pool, postgres.Config{})
-	relay, err := outbox.NewRelay(s.pool, store.Outbox(), apptest.NewRecorder(), outbox.Config{})
+	relay, err := delivery.NewRelay(s.pool, store.Outbox(), apptest.NewRecorder(), delivery.Config{})
 	livetest.Check(t, err)
 	runner, err := projection.NewRunner(s.pool, store.Log(), projection.Config{}, apptest.StatusView("first"))
 	livetest.Check(t, err)

@@ -1,4 +1,4 @@
-// Package commandadmin lists, pauses, retries and cancels asynchronous commands for the CLI and the console. It needs neither
+// Package commandadmin lists, pauses, retries and cancels queued commands for the CLI and the console. It needs neither
 // the application's code nor its encryption keys.
 //
 // An unfinished command has a row in the table of package queue, or is in the outbox after the dispatcher's checkpoint.
@@ -45,7 +45,7 @@ type Admin struct {
 	Schema string
 }
 
-// Command is the status of an asynchronous command.
+// Command is the status of a queued command.
 type Command struct {
 	ID   uuid.UUID `json:"id"`
 	Type string    `json:"type"`

@@ -1,4 +1,4 @@
-// Package queue stores the asynchronous commands that have to wait. It owns the tables queued_commands, command_lanes
+// Package queue stores the queued commands that have to wait. It owns the tables queued_commands, command_lanes
 // and command_types. Most functions add statements to a batch, which the caller sends in a transaction.
 //
 // # Invariants
