@@ -62,7 +62,7 @@ func (a *App) enqueueUnder(ctx context.Context, keys *origin.Keys, given, id str
 	if a.bus.RouteInfo(prepared.Type).WithoutKey { // only its operation holds the key
 		series.Name = "queued "
 	}
-	place := origin.Place{Store: lazyStore{a}, Scope: prepared.Scope, Tenant: prepared.Metadata.Tenant}
+	place := origin.Place{Store: a.store, Scope: prepared.Scope, Tenant: prepared.Metadata.Tenant}
 	enqueue := func(ctx context.Context, key string) (_ uuid.UUID, err error) {
 		executed := false
 		if key != "" {
@@ -119,7 +119,7 @@ func (a *App) enqueueRepeat(ctx context.Context, c bus.Command) (uuid.UUID, erro
 
 // appendInRequest appends events for the handler of such a request, unless that would ignore its key or precondition.
 // Events with IDs need no key, because the IDs identify a repeat.
-func (l lazyStore) appendInRequest(ctx context.Context, request *origin.Request, writes []eventstore.Write) (result eventstore.AppendResult, err error) {
+func (l *lazyStore) appendInRequest(ctx context.Context, request *origin.Request, writes []eventstore.Write) (result eventstore.AppendResult, err error) {
 	var done covered.Set
 	ctx = covered.With(origin.Without(ctx), &done)
 	unkeyed := request.Keys.HasKey() && slices.ContainsFunc(writes, func(w eventstore.Write) bool {
@@ -146,7 +146,7 @@ func (l lazyStore) appendInRequest(ctx context.Context, request *origin.Request,
 }
 
 // guard makes the key of a request guard the transaction of ctx, before a write that has no key.
-func (l lazyStore) guard(ctx context.Context, request *origin.Request) error {
+func (l *lazyStore) guard(ctx context.Context, request *origin.Request) error {
 	scope := cmp.Or(request.Scope, aggregate.ScopeOf(eventstore.MetadataFrom(ctx)))
 	return request.Keys.Guard(ctx, origin.Series{Store: l.Epoch()}, origin.Place{Store: l, Scope: scope})
 }

@@ -47,7 +47,7 @@ func (a *App) identifyTelemetry() {
 	a.identity = instrument.App{
 		Hooks: a.hooks, Bus: a.bus, Pool: a.pool, Schema: a.cfg.Schema, Tally: &a.tally,
 		Epoch: a.epoch, Logger: a.cfg.Logger, Accept: a.cfg.Accept,
-		Partitions: lazyStore{a}.Partitions, HeadToken: lazyStore{a}.headToken,
+		Partitions: a.store.Partitions, HeadToken: a.store.headToken,
 	}
 	if a.pool == nil { // Migrate and Run report the nil pool
 		return

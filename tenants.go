@@ -48,7 +48,7 @@ func (a *App) SQL(db DB) DB {
 		if tenancy.From(ctx) == "" {
 			return pgx.FailedBatchResults(b, tenancy.ErrNotAsked)
 		}
-		tenant, err := lazyStore{a}.tenant(ctx)
+		tenant, err := a.store.tenant(ctx)
 		if err != nil {
 			return pgx.FailedBatchResults(b, err)
 		}
@@ -163,7 +163,7 @@ func (t Tenants) adopt(ctx context.Context, name string, old *App) error {
 // requireTenant is the middleware that refuses a command whose tenant the store does not serve.
 func (a *App) requireTenant(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-		if _, err := (lazyStore{a}).tenant(ctx); err != nil {
+		if _, err := a.store.tenant(ctx); err != nil {
 			return bus.Reply{}, err
 		}
 		return next(ctx, c)

@@ -42,7 +42,7 @@ func (a *App) wasSent(ctx context.Context, c bus.Command) (bool, error) {
 	if !keydetail.MustRollBack(ctx) {
 		return false, nil
 	}
-	place := origin.Place{Store: lazyStore{a}, Scope: c.Scope, Tenant: c.Metadata.Tenant}
+	place := origin.Place{Store: a.store, Scope: c.Scope, Tenant: c.Metadata.Tenant}
 	if err := place.Lock(ctx, c.Key); err != nil {
 		return false, err
 	}

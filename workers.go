@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/speedups"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
@@ -132,7 +133,7 @@ func (a *App) reportSpeedups(store *postgres.Store, cfg postgres.Config, conns *
 	speedups.Setup{
 		Program: &a.wiring, Bus: a.bus, Middleware: a.cfg.givenMiddleware,
 		//lint:ignore SA1019 Inline is deprecated only for applications.
-		Unshared: store.Abilities().Unshared, Inline: cfg.Inline,
+		Unshared: ability.Of(store).Unshared, Inline: cfg.Inline,
 		LocalBudget: a.cfg.Sagas.LocalBudget, RunsSagas: a.cfg.hasRole(Sagas),
 		Pooler: cfg.TransactionPooler, QueryMode: conns.ConnConfig.DefaultQueryExecMode,
 	}.Explain(&a.speedups)

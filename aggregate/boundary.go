@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
@@ -175,7 +176,7 @@ func (b *boundary) readAll(w *Work, q tagging.Query) (state stateBox, condition 
 	}
 	var seen tokens.Builder
 	later := false // the read has reached the events that a repeated command did not see
-	err = w.store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
+	err = ability.Of(w.store).ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
 		if version, pinned := w.pinned[e.Stream]; later || pinned && e.Version > version {
 			later = true
 			return nil

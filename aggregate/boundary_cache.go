@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/command/tokens"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -174,7 +175,7 @@ func (r *cachedRead) foldAfter(state stateBox, from resumePoint, head int64) (re
 	f := resumedFold{state: state, next: from, condition: tagging.Condition{Query: r.query, Seen: from.prefix.Seen}}
 	f.condition.Known = from.prefix
 	anchored := from.version == 0
-	err := r.work.store.ReadTagged(r.work.ctx, f.condition.Query, func(e eventstore.RecordedEvent) (err error) {
+	err := ability.Of(r.work.store).ReadTagged(r.work.ctx, f.condition.Query, func(e eventstore.RecordedEvent) (err error) {
 		if !anchored {
 			if e.Position.Ordinal() != from.prefix.Through || e.ID != from.lastID {
 				return tagging.ErrOutdated

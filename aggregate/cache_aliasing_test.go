@@ -57,6 +57,7 @@ func TestNoTwoReadsOfABoundaryShareAState(t *testing.T) {
 
 // clockStore is a memory store whose appends can fail, and whose boundaries can be cached.
 type clockStore struct {
+	stored ability.Set // before the test has changed it
 	ability.Fake
 	*memory.Store
 	failure error
@@ -75,12 +76,11 @@ func (s *clockStore) taggedHead(context.Context, string) (tagging.Head, error) {
 	return tagging.Head{Position: s.head, Stamp: 1}, nil
 }
 
-func (s *clockStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
+func (s *clockStore) readTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
 	if q.Known.Through > 0 {
 		s.resumed++
 	}
-	//lint:ignore SA1019 ReadTagged is deprecated only for applications.
-	return s.Store.ReadTagged(ctx, q, func(e eventstore.RecordedEvent) error {
+	return s.stored.ReadTagged(ctx, q, func(e eventstore.RecordedEvent) error {
 		if e.Position.Ordinal() < q.Known.Through {
 			return nil
 		}
@@ -105,7 +105,9 @@ type clockRun struct {
 
 func newClockRun(t *testing.T, kind stateKind, seed uint64, catalog *eventstore.Catalog) *clockRun {
 	store := &clockStore{Store: memory.New(memory.Config{})}
-	store.Abilities().TaggedHead = store.taggedHead
+	set := ability.Of(store)
+	store.stored = *set
+	set.TaggedHead, set.ReadTagged = store.taggedHead, store.readTagged
 	opts := append(kind.options(store.Snapshots()), aggregate.WithRetry(new(sleeps).retry()))
 	return &clockRun{
 		t: t, kind: kind, random: rand.New(rand.NewPCG(seed, 0)), store: store, catalog: catalog,

@@ -28,7 +28,7 @@ type erasingStore struct {
 
 func newErasingStore(erasures uint64) *erasingStore {
 	s := &erasingStore{Store: memory.New(memory.Config{}), erasures: erasures}
-	s.Abilities().Erasures = func(context.Context) (personal.Erasures, error) { return personal.Erasures{Total: s.erasures}, s.err }
+	ability.Of(s).Erasures = func(context.Context) (personal.Erasures, error) { return personal.Erasures{Total: s.erasures}, s.err }
 	return s
 }
 

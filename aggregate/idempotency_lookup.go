@@ -63,7 +63,7 @@ func (o *IdempotencyOption) firstOutcome(ctx context.Context, store ability.Stor
 
 // awaitWriter waits for a transaction that has written under the key.
 func (k *commandKey) awaitWriter(ctx context.Context) error {
-	err := k.store.Abilities().AwaitKey(ctx, k.claim)
+	err := ability.Of(k.store).AwaitKey(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrInvalid) { // a transaction that cannot lock, such as a read-only one, may still read
 		return nil
 	}

@@ -62,7 +62,7 @@ func errorsOf(code string, declared ...[]Refusal) (found []error) {
 // declaredError returns the first error that is declared with the code of a stored refusal, or nil. If it may be the wrong
 // one, declaredError leaves the outcome to [command.identifyRefusal].
 func (k *commandKey) declaredError(outcome eventstore.Outcome) error {
-	used, all := appRefusals(k.store.Abilities(), outcome.Streams)
+	used, all := appRefusals(ability.Of(k.store), outcome.Streams)
 	candidates := errorsOf(outcome.Code, k.refusals, builtinRefusals, used)
 	if len(candidates) == 0 {
 		candidates = errorsOf(outcome.Code, all)
@@ -126,7 +126,7 @@ func StoreRefusal(ctx context.Context, store ability.Store, d refusals.Declarati
 	if option == nil {
 		return misuse("StoreRefusal has no key: pass the result of ContextWithIdempotencyKey")
 	}
-	tenant, err := store.Abilities().Tenant(ctx)
+	tenant, err := ability.Of(store).Tenant(ctx)
 	if err != nil {
 		return err
 	}

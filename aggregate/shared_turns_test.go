@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -13,7 +14,7 @@ func TestTurnSavesReadsButDecidesNothing(t *testing.T) {
 	t.Parallel()
 	s := newBusyShop(t)
 	//lint:ignore SA1019 Abilities is deprecated only for applications.
-	table, hot := s.store.Abilities().ChainTable(), shelfType.Stream("hot")
+	table, hot := ability.Of(s.store).ChainTable(), shelfType.Stream("hot")
 	handle := func(r *aggregate.Repository[shelf, event], decide func(shelf) ([]event, error)) aggregate.Result[shelf] {
 		return must[aggregate.Result[shelf]](t)(r.Handle(t.Context(), "hot", decide))
 	}

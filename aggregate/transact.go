@@ -129,7 +129,7 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 
 // transact executes a command that has its store, its function and its options.
 func (c *command) transact(ctx context.Context) (_ Receipt, err error) {
-	c.abilities = c.store.Abilities()
+	c.abilities = ability.Of(c.store)
 	c.operation = "transact"
 	c.name = "transact"
 	if c.tenant, err = c.abilities.Tenant(ctx); err != nil {

@@ -15,7 +15,7 @@ func TestTagsAreListedAndShownWithTheirEvent(t *testing.T) {
 	store, err := app.Open(t.Context())
 	livetest.Check(t, err)
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[seated]("student.seated", eventstore.Tagged("course", func(e seated) string { return e.Course })))
-	livetest.Check(t, store.InstallTags(t.Context(), catalog))
+	livetest.InstallTags(t, app.Pool(), catalog)
 	e, err := catalog.Encode(seated{"algebra"})
 	livetest.Check(t, err)
 	_, err = store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("student", "1"), eventstore.NoStream, e))

@@ -86,14 +86,14 @@ func withRule[E any, V ~string | ~[]string](name string, kind tagging.Kind, valu
 // While the key is being added to an existing log, Owner returns [ErrTagsNotReady]. It also fails if events from before
 // the key gave the value to several streams.
 func (k UniqueKey) Owner(ctx context.Context, store StreamReader, value string) (_ StreamID, found bool, _ error) {
-	index, ok := store.(tagging.KeyIndex)
+	index, ok := store.(tagging.WithKeys)
 	if !ok {
 		return StreamID{}, false, &InvalidError{Field: "store", Value: fmt.Sprintf("%T", store), Reason: "has no unique keys", Remedy: "pass App.Store()"}
 	}
 	if k.Normalize != nil {
 		value = k.Normalize(value)
 	}
-	holders, err := index.KeyHolders(ctx, tagging.Key{Name: k.Name, Value: value})
+	holders, err := tagging.Holders(ctx, index, tagging.Key{Name: k.Name, Value: value})
 	switch {
 	case err != nil || len(holders) == 0:
 		return StreamID{}, false, err

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // Command is the envelope of a payload: its type, sender, idempotency key and deadline. It is a plain value that can be
@@ -243,7 +244,7 @@ func (c *Command) deriveID(ctx context.Context) {
 	}
 	tenant := c.Metadata.Tenant
 	if store := s.bus.outcomes; store != nil && tenant != "" {
-		if served, err := store.Abilities().Tenant(ctx); err == nil && served == "" { // the store has no tenants
+		if served, err := ability.Of(store).Tenant(ctx); err == nil && served == "" { // the store has no tenants
 			tenant = ""
 		}
 	}

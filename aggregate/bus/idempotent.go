@@ -138,7 +138,7 @@ func (i *idempotent) checkTenant(ctx context.Context, c *Command) error {
 	if sender == "" || sender == c.Metadata.Tenant {
 		return nil
 	}
-	if tenant, err := i.store.Abilities().Tenant(ctx); tenant == "" || err != nil {
+	if tenant, err := ability.Of(i.store).Tenant(ctx); tenant == "" || err != nil {
 		return err
 	}
 	return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: tenancy.Mismatch(c.Metadata.Tenant, sender)}

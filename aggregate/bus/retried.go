@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -43,7 +44,7 @@ func (b *Bus) sendInAttempt(ctx context.Context, attempt *keydetail.Attempt, com
 	compares := b.outcomes != nil && !replay.Active(ctx)
 	var tenant string
 	if compares {
-		if tenant, err = b.outcomes.Abilities().Tenant(withTenant); err != nil {
+		if tenant, err = ability.Of(b.outcomes).Tenant(withTenant); err != nil {
 			return Reply{}, err
 		}
 	}

@@ -38,7 +38,7 @@ func TestTagsFromInstallationToRemoval(t *testing.T) {
 	want(1, "tags --schema other", "daybook migrate")
 	claim := eventstore.Claims(eventstore.UniqueKey{Name: "number"}, func(e issued) string { return e.Number })
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[issued]("invoice.issued", claim))
-	livetest.Check(t, store.InstallTags(t.Context(), catalog))
+	livetest.InstallTags(t, pool, catalog)
 
 	want(0, "tags", "unique key number", "not enforced, 100%", "invoice-a, invoice-b", "daybook tags enforce number")
 	want(exitProblem, "status --fail-on warning", `"number" is not ready`, "Several streams hold")

@@ -82,10 +82,8 @@ func (s *Store) checkTags(writes []eventstore.Write) error {
 	return nil
 }
 
-// ReadTagged calls each with the events that q selects.
-//
-// Deprecated: It only connects Daybook's packages. Use aggregate.Boundary.
-func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
+// readTagged calls each with the events that q selects.
+func (s *Store) readTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("memory: read the events of %q: %w", q.Name, err)
 	}
@@ -105,10 +103,8 @@ func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(event
 	return nil
 }
 
-// KeyHolders returns the stream that holds a value, if any.
-//
-// Deprecated: It only connects Daybook's packages. Use [eventstore.UniqueKey.Owner].
-func (s *Store) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
+// keyHolders returns the stream that holds a value, if any.
+func (s *Store) keyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("memory: read the events of %q: %w", key.Name, err)
 	}

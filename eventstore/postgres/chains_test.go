@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -23,7 +24,7 @@ func TestTurnsAreBoundedInConnectionsAndTime(t *testing.T) {
 	cash := eventstore.StreamID{Category: "account", ID: "cash"}
 	fees := eventstore.StreamID{Category: "account", ID: "fees"}
 	getsTurn := func(s *postgres.Store, stream eventstore.StreamID) bool {
-		unlock := s.Abilities().ChainTable().LockTurn(t.Context(), stream)
+		unlock := ability.Of(s).ChainTable().LockTurn(t.Context(), stream)
 		if unlock != nil {
 			unlock()
 		}
@@ -32,7 +33,7 @@ func TestTurnsAreBoundedInConnectionsAndTime(t *testing.T) {
 
 	var unlock func()
 	livetest.Eventually(t, "the first store has the turn", func() bool {
-		unlock = frozen.Abilities().ChainTable().LockTurn(t.Context(), cash)
+		unlock = ability.Of(frozen).ChainTable().LockTurn(t.Context(), cash)
 		return unlock != nil
 	})
 	if getsTurn(frozen, fees) {
@@ -49,7 +50,7 @@ func TestTurnsAreBoundedInConnectionsAndTime(t *testing.T) {
 
 func TestSmallStoreHasATurn(t *testing.T) {
 	t.Parallel()
-	table := livetest.Store(t, pgtest.New(t), postgres.Config{MaxConns: 2}).Abilities().ChainTable()
+	table := ability.Of(livetest.Store(t, pgtest.New(t), postgres.Config{MaxConns: 2})).ChainTable()
 	livetest.Eventually(t, "the store has the turn", func() bool {
 		unlock := table.LockTurn(t.Context(), eventstore.StreamID{Category: "account", ID: "cash"})
 		if unlock != nil {
@@ -62,7 +63,7 @@ func TestSmallStoreHasATurn(t *testing.T) {
 func TestShortageOfTurnsIsLoggedWithItsRemedy(t *testing.T) {
 	t.Parallel()
 	var log livetest.LogBuffer
-	table := livetest.Store(t, pgtest.New(t), postgres.Config{MaxConns: 7, Logger: log.Logger()}).Abilities().ChainTable()
+	table := ability.Of(livetest.Store(t, pgtest.New(t), postgres.Config{MaxConns: 7, Logger: log.Logger()})).ChainTable()
 	var unlock func()
 	livetest.Eventually(t, "the store has its turn", func() bool {
 		unlock = table.LockTurn(t.Context(), eventstore.StreamID{Category: "account", ID: "cash"})
@@ -83,7 +84,7 @@ func TestTurnOnSeveralStreamsTakesAllOrNone(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
-	table := livetest.Store(t, pool, postgres.Config{}).Abilities().ChainTable()
+	table := ability.Of(livetest.Store(t, pool, postgres.Config{})).ChainTable()
 	cash := eventstore.StreamID{Category: "account", ID: "cash"}
 	fees := eventstore.StreamID{Category: "account", ID: "fees"}
 	const locks = `FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`

@@ -30,7 +30,7 @@ type stagingStore struct{ store *Store }
 
 func (s stagingStore) Accepts(store any) bool {
 	own, err := ability.Own(store)
-	return err == nil && own.Abilities().ChainTable() == s.store.chains
+	return err == nil && ability.Of(own).ChainTable() == s.store.chains
 }
 
 func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, rounds [][][]eventstore.Write) func() staging.Results {

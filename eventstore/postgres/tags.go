@@ -3,39 +3,12 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/command/tagging"
-	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
 )
-
-// InstallTags installs the tags and unique keys of the catalogs with which the program appends, and adds them to stored
-// events. An App does this itself. Without one, call it after [Migrate], and again after `daybook tags enforce` or an
-// import. The first call for a declaration needs the role that migrates.
-func (s *Store) InstallTags(ctx context.Context, catalogs ...*eventstore.Catalog) error {
-	admin := tagadmin.Admin{DB: s.pool.Pool, Schema: s.cfg.Schema}
-	for _, c := range catalogs {
-		if c == nil {
-			return errors.New("postgres: install tags: a catalog is nil: pass the Catalog of each aggregate type")
-		}
-		admin.Writers = append(admin.Writers, tagadmin.Writer{Events: c})
-	}
-	err := admin.Validate()
-	if err == nil {
-		err = admin.Install(ctx)
-	}
-	if err == nil {
-		err = admin.CatchUp(ctx, "")
-	}
-	if err != nil {
-		return fmt.Errorf("postgres: install tags: %w", err)
-	}
-	return nil
-}
 
 // ReadTagged calls each with the events that q selects.
 //

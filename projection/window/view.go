@@ -173,7 +173,7 @@ func (v *View[S]) appendControl(ctx context.Context, store eventstore.Appender, 
 	}
 	var result eventstore.AppendResult
 	write := controlWrite(v.spec.Name, flush, to)
-	tenant, err := own.Abilities().Tenant(ctx)
+	tenant, err := ability.Of(own).Tenant(ctx)
 	if write.Stream = write.Stream.InTenant(tenant); err == nil {
 		result, err = store.Append(ctx, write)
 	}

@@ -104,7 +104,7 @@ func TestHTTPCallerSelectsTheTenant(t *testing.T) {
 	}})
 	livetest.Check(t, err)
 	commandhttp.Query(api, "GET /tenant", commandhttp.Read[string]{Wait: commandhttp.NoWait, Load: func(ctx context.Context, _ *http.Request) (string, error) {
-		return a.Store().(ability.Store).Abilities().Tenant(ctx)
+		return ability.Of(a.Store().(ability.Store)).Tenant(ctx)
 	}})
 	op := a.run(t, daybook.WithTenant(t.Context(), "acme"), "1", apptest.Place{Cents: 1})
 	for tenant, want := range map[string]struct {

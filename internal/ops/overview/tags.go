@@ -17,7 +17,7 @@ func (r *reader) readTags(ctx context.Context) (err error) {
 func (r *Reading) checkTags() {
 	for _, t := range r.Tags {
 		if t.State == tagadmin.Tagging {
-			t.Next = "No worker is tagging. Start the workers of a release that declares it, or call InstallTags. If no release declares it any more, run " +
+			t.Next = "No worker is tagging. Start the workers of a release that declares it. If no release declares it any more, run " +
 				suggest("daybook tags remove %s", t.Name) + "."
 			if slices.ContainsFunc(r.Processes, isTagging) {
 				t.Next = "A worker is tagging. If the percentage does not rise, check that its release declares the name for all types."

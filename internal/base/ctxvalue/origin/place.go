@@ -19,7 +19,7 @@ type Place struct {
 
 func (p Place) claim(ctx context.Context, key string, request []byte) (context.Context, eventstore.Claim, error) {
 	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{Tenant: p.Tenant})
-	tenant, err := p.Store.Abilities().Tenant(ctx)
+	tenant, err := ability.Of(p.Store).Tenant(ctx)
 	return ctx, eventstore.Claim{Scope: tenancy.Scope(tenant, p.Scope), Key: key, Request: request}, err
 }
 
