@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // lacksEventIDs reports whether writes has events, and none with an ID by which a repeat could be recognized.
@@ -86,7 +87,7 @@ func (s *Store) compareTypes(ctx context.Context, claim eventstore.Claim, writes
 	var events []int
 	row := s.db(ctx).QueryRow(ctx, s.sql.firstOutcome, claim.Scope, claim.Key)
 	if err := row.Scan(nil, nil, nil, nil, nil, nil, nil, nil, &versions, &events, nil, nil); err != nil {
-		return keydetail.Unused, fmt.Errorf("postgres: append: read outcome: %w", markOutage(err))
+		return keydetail.Unused, fmt.Errorf("postgres: append: read outcome: %w", session.MarkOutage(err))
 	}
 	if !slices.EqualFunc(events, writes, func(n int, w eventstore.Write) bool { return n == len(w.Events) }) {
 		return keydetail.Different, nil
@@ -131,7 +132,7 @@ func (s *Store) appendOnceAtAnyVersion(ctx context.Context, claim eventstore.Cla
 			var version eventstore.Version
 			err := s.db(ctx).QueryRow(ctx, s.sql.streamHead, w.Stream.String()).Scan(&version, nil)
 			if err != nil && !errors.Is(err, pgx.ErrNoRows) {
-				return fmt.Errorf("postgres: append: read head of stream %q: %w", w.Stream, markOutage(err))
+				return fmt.Errorf("postgres: append: read head of stream %q: %w", w.Stream, session.MarkOutage(err))
 			}
 			if !w.Expected.Holds(version) {
 				return &eventstore.ConflictError{Stream: w.Stream, Expected: w.Expected, Actual: version}

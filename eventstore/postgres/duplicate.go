@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // resolveDuplicate checks whether a rejected append is a retry. If all its events are stored under the caller's IDs, it
@@ -109,7 +110,7 @@ func (p *plan) rereadHeads(ctx context.Context, q pgsql.DB) error {
 		o := &p.states[i]
 		err := q.QueryRow(ctx, p.sql.streamHead, o.stream.String()).Scan(&o.actual, &o.closed)
 		if err != nil && !errors.Is(err, pgx.ErrNoRows) {
-			return fmt.Errorf("postgres: append: read head of stream %q: %w", o.stream, markOutage(err))
+			return fmt.Errorf("postgres: append: read head of stream %q: %w", o.stream, session.MarkOutage(err))
 		}
 	}
 	return nil

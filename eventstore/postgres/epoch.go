@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"time"
 
 	"github.com/google/uuid"
@@ -14,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/mirror"
 	"github.com/daybook-go/daybook/internal/store/migrator"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -38,14 +40,18 @@ type EpochInfo struct {
 	// MadeFor is the cluster and database recorded with the epoch. Found is the cluster and database of the current
 	// connection.
 	MadeFor, Found string
-	standby        bool
-	readOnly       bool
+}
+
+// epochReading is an [EpochInfo] with the state of the server.
+type epochReading struct {
+	EpochInfo
+	standby, readOnly bool
 }
 
 // Settled reports whether the store is still in the database recorded with its epoch.
 func (i EpochInfo) Settled() bool { return i.MadeFor == i.Found }
 
-func (i EpochInfo) check() error {
+func (i epochReading) check() error {
 	if i.Settled() {
 		return nil
 	}
@@ -58,31 +64,32 @@ func (i EpochInfo) check() error {
 // ReadEpoch returns the epoch of the store in schema, even if [New] refuses to open that store. An empty schema means
 // "daybook". It returns a [*SchemaError] if there is no store.
 func ReadEpoch(ctx context.Context, pool *pgxpool.Pool, schema string) (EpochInfo, error) {
-	schema, err := schemaName(schema)
+	schema, err := session.SchemaName(schema)
 	if err != nil {
 		return EpochInfo{}, err
 	}
 	if _, err := requireStore(ctx, pool, schema); err != nil {
 		return EpochInfo{}, err
 	}
-	return readEpoch(ctx, pool, schema)
+	read, err := readEpoch(ctx, pool, schema)
+	return read.EpochInfo, err
 }
 
 // requireStore returns the schema version, or a SchemaError if there is no store.
 func requireStore(ctx context.Context, q pgsql.DB, schema string) (int, error) {
 	have, err := migrator.Version(ctx, q, schema)
 	if err == nil && have == 0 {
-		err = &SchemaError{Schema: schema, Want: latestVersion()}
+		err = &SchemaError{Schema: schema, Want: inventory.Version}
 	}
 	return have, err
 }
 
-func readEpoch(ctx context.Context, q pgsql.DB, schema string) (EpochInfo, error) {
-	var i EpochInfo
+func readEpoch(ctx context.Context, q pgsql.DB, schema string) (epochReading, error) {
+	var i epochReading
 	var epoch pgtype.UUID
 	var madeSystem, system int64
 	var madeDatabase, database uint32
-	err := q.QueryRow(ctx, expand(readEpochSQL, schema)).Scan(&epoch, &i.CreatedAt, &i.Partitions, &madeSystem, &madeDatabase, &system, &database, &i.standby, &i.readOnly)
+	err := q.QueryRow(ctx, migrator.Expand(readEpochSQL, schema)).Scan(&epoch, &i.CreatedAt, &i.Partitions, &madeSystem, &madeDatabase, &system, &database, &i.standby, &i.readOnly)
 	if err != nil {
 		return i, fmt.Errorf("postgres: read epoch: %w", err)
 	}
@@ -98,7 +105,7 @@ func readEpoch(ctx context.Context, q pgsql.DB, schema string) (EpochInfo, error
 // SetEpoch also advances every sequence of the store past its stored rows, which logical replication does not do. It
 // does not change the secret that hashes requests, so a copy of a database shares that secret with the original.
 func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action EpochAction) (EpochInfo, error) {
-	schema, err := schemaName(schema)
+	schema, err := session.SchemaName(schema)
 	if err != nil {
 		return EpochInfo{}, err
 	}
@@ -131,7 +138,8 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if err := pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), send); err != nil {
 		return EpochInfo{}, fmt.Errorf("postgres: set epoch: %w", err)
 	}
-	return readEpoch(ctx, pool, schema)
+	read, err := readEpoch(ctx, pool, schema)
+	return read.EpochInfo, err
 }
 
 // The first schema versions that have timelines, online rebuilds and mirrors.
@@ -167,3 +175,13 @@ SELECT setval('{schema}.log_position', x.top)
 SELECT {schema}.track_inline() WHERE EXISTS (SELECT FROM {schema}.projection_versions WHERE tracked)
    AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = '{schema}.events'::regclass AND tgname = 'queue_inline')`
 )
+
+// SchemaVersion returns the number of the last migration applied to schema, or 0 if there is no store. An empty schema
+// means "daybook". It writes nothing.
+func SchemaVersion(ctx context.Context, pool *pgxpool.Pool, schema string) (int, error) {
+	schema, err := session.SchemaName(schema)
+	if err != nil {
+		return 0, err
+	}
+	return migrator.Version(ctx, pool, schema)
+}

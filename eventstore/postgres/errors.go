@@ -7,10 +7,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
@@ -55,7 +55,7 @@ func mapError(err error) error {
 	switch {
 	case !ok:
 	case pgsql.IsContention(err), pgErr.Code == pgsql.IdleInTransaction, pgsql.IsStalePlan(err): // a retry prepares the statement again
-		return fmt.Errorf("%w: %w", eventstore.ErrBusy, markOutage(err))
+		return fmt.Errorf("%w: %w", eventstore.ErrBusy, session.MarkOutage(err))
 	case pgErr.Code == tenantsql.RefusedCode:
 		return tenantsql.Explain(err)
 	case pgErr.Code == eventlog.CodeTooLarge:
@@ -68,16 +68,7 @@ func mapError(err error) error {
 	case pgErr.Code == "23514" && pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox"):
 		return fmt.Errorf("%w: %w", ErrNoRange, err) // check_violation: no table partition accepts the row
 	}
-	return markOutage(err)
-}
-
-// markOutage makes an error of the store's own statements match [eventstore.ErrUnavailable] if it is an outage,
-// a statement timeout or a lock timeout.
-func markOutage(err error) error {
-	if errors.Is(err, ErrStandby) { // a failover is in progress
-		return outage.Mark(err)
-	}
-	return pgsql.MarkOwn(err)
+	return session.MarkOutage(err)
 }
 
 // resetOnStalePlan replaces the pool's connections if err comes from a stale plan, and reports whether it did. The

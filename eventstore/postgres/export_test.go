@@ -1,9 +1,12 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"os"
 	"reflect"
 	"testing/fstest"
 	"time"
@@ -15,6 +18,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/migrator"
+	"github.com/daybook-go/daybook/internal/store/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/store/tagsql"
 )
 
@@ -42,10 +47,10 @@ func Statements(schema string) map[string]string {
 }
 
 // Expand replaces the schema placeholders in sql.
-func Expand(sql, schema string) string { return expand(sql, schema) }
+func Expand(sql, schema string) string { return migrator.Expand(sql, schema) }
 
 // Latest returns the number of the last migration.
-func Latest() int { return latestVersion() }
+func Latest() int { return inventory.Version }
 
 // Pool returns the store's own pool.
 func (s *Store) Pool() *pgxpool.Pool { return s.pool.Pool }
@@ -132,26 +137,29 @@ func (s *Store) OutboxPage(ctx context.Context, tx pgx.Tx, q eventstore.OutboxQu
 	return r.page, nil
 }
 
+func migrations() []migrator.Migration {
+	return migrator.Parse(os.DirFS("../../../eventstore/postgres"))
+}
+
+func runMigrations(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, list []migrator.Migration) error {
+	settings := migrator.Settings{
+		Schema: cmp.Or(cfg.Schema, pgsql.DefaultSchema), Partitions: cmp.Or(cfg.Partitions, eventstore.DefaultPartitions), RangeSize: cmp.Or(cfg.RangeSize, 10_000_000),
+	}
+	return migrator.Run(ctx, pool, list, settings, cmp.Or(cfg.Logger, slog.Default()))
+}
+
 // MigrateTo applies the migrations up to version, as an earlier release would.
 func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, version int) error {
-	cfg, err := cfg.withDefaults()
-	if err != nil {
-		return err
-	}
-	return migrator.Run(ctx, pool, migrations()[:version], cfg.settings(), cfg.Logger)
+	return runMigrations(ctx, pool, cfg, migrations()[:version])
 }
 
 // MigrateWith applies one more migration than this release has.
 func MigrateWith(ctx context.Context, pool *pgxpool.Pool, sql string) error {
-	files := fstest.MapFS{fmt.Sprintf("migrations/%03d_future.sql", latestVersion()+1): {Data: []byte(sql)}}
+	files := fstest.MapFS{fmt.Sprintf("migrations/%03d_future.sql", inventory.Version+1): {Data: []byte(sql)}}
 	for _, m := range migrations() {
 		files["migrations/"+m.Name+".sql"] = &fstest.MapFile{}
 	}
-	cfg, err := MigrateConfig{}.withDefaults()
-	if err != nil {
-		return err
-	}
-	return migrator.Run(ctx, pool, migrator.Parse(files)[latestVersion():], cfg.settings(), cfg.Logger)
+	return runMigrations(ctx, pool, MigrateConfig{}, migrator.Parse(files)[inventory.Version:])
 }
 
 // MigrationLocks returns the tables that are locked ahead of a migration: against all access, and against writes.

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/groupcommit"
 	"github.com/daybook-go/daybook/internal/store/appendsql"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/store/tagsql"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
@@ -138,7 +139,7 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 func (s *Store) commitSolo(ctx context.Context, p *plan) (committed bool, _ error) {
 	conn, err := s.pool.Acquire(ctx)
 	if err != nil {
-		return false, fmt.Errorf("postgres: append: %w", markOutage(err))
+		return false, fmt.Errorf("postgres: append: %w", session.MarkOutage(err))
 	}
 	defer conn.Release()
 	err = s.commitOn(ctx, conn, []*plan{p})
@@ -158,7 +159,7 @@ func (s *Store) commitOn(ctx context.Context, conn *pgxpool.Conn, plans []*plan)
 	} else if errors.Is(err, eventstore.ErrUnconfirmed) { // the wait for a standby was cancelled
 		return err
 	} else if err != nil {
-		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))
+		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, session.MarkOutage(err))
 	}
 	s.settle(mark, plans, g)
 	return nil

@@ -13,9 +13,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/importer"
+	"github.com/daybook-go/daybook/internal/store/migrator"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
@@ -69,9 +71,10 @@ type ImportLeftOut struct {
 	Streams []LeftOutStream // each stream once, in the order of the input
 	Events  int64           // the number of events that were left out
 
-	from   map[eventstore.StreamID]eventstore.Version // also of a chunk that has not committed
-	listed map[eventstore.StreamID]bool
+	leftOutPart
 }
+
+type leftOutPart = inner.Part[importer.LeftOut]
 
 // LeftOutStream is a stream whose events an import has left out, from Version on.
 type LeftOutStream struct {
@@ -80,26 +83,27 @@ type LeftOutStream struct {
 	Version eventstore.Version  // the first version that was not stored
 }
 
-// versions returns the map for [importer.Writer.LeftOut], which is nil if l is.
-func (l *ImportLeftOut) versions() map[eventstore.StreamID]eventstore.Version {
+// leftOutVersions returns the map for [importer.Writer.LeftOut], which is nil if l is.
+func leftOutVersions(l *ImportLeftOut) map[eventstore.StreamID]eventstore.Version {
 	if l == nil {
 		return nil
 	}
-	if l.from == nil {
-		l.from, l.listed = map[eventstore.StreamID]eventstore.Version{}, map[eventstore.StreamID]bool{}
+	known := inner.Of(l)
+	if known.From == nil {
+		known.From, known.Listed = map[eventstore.StreamID]eventstore.Version{}, map[eventstore.StreamID]bool{}
 	}
-	return l.from
+	return known.From
 }
 
-// add lists the events that were left out of a committed chunk, and returns their number.
-func (l *ImportLeftOut) add(chunk []eventstore.RecordedEvent) (count int) {
+// listLeftOut lists the events that were left out of a committed chunk, and returns their number.
+func listLeftOut(l *ImportLeftOut, chunk []eventstore.RecordedEvent) (count int) {
 	for i := range chunk {
 		e := &chunk[i]
-		if from, found := l.versions()[e.Stream]; !found || e.Version < from {
+		if from, found := leftOutVersions(l)[e.Stream]; !found || e.Version < from {
 			continue
 		}
-		if !l.listed[e.Stream] {
-			l.listed[e.Stream] = true
+		if listed := inner.Of(l).Listed; !listed[e.Stream] {
+			listed[e.Stream] = true
 			l.Streams = append(l.Streams, LeftOutStream{Stream: e.ShortStream(), Tenant: tenancy.Of(&e.EventData), Version: e.Version})
 		}
 		l.Events++
@@ -151,7 +155,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	w := importer.Writer{
 		SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring, Origin: cfg.Origin,
 		KeepEncrypted: cfg.KeepEncrypted, RunEffects: cfg.RunEffects, Lifecycle: (*importer.Lifecycle)(cfg.Lifecycle),
-		LeftOut: cfg.LeaveOutChanged.versions(),
+		LeftOut: leftOutVersions(cfg.LeaveOutChanged),
 		Tags:    s.sql.tags, RefuseTaken: cfg.RefuseTaken, WarnOfTags: s.tagWarnings(),
 	}
 	if cfg.Publish {
@@ -159,7 +163,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	}
 	var hasTenants bool // read again, because `daybook import` can turn tenants on
 	var sagas, subscribed []string
-	if err := s.pool.QueryRow(ctx, expand(importConsumersSQL, s.cfg.Schema)).Scan(&hasTenants, &sagas, &subscribed); err != nil {
+	if err := s.pool.QueryRow(ctx, migrator.Expand(importConsumersSQL, s.cfg.Schema)).Scan(&hasTenants, &sagas, &subscribed); err != nil {
 		return result, fmt.Errorf("postgres: import: list the consumers: %w", err)
 	}
 	warn := sync.OnceFunc(func() { s.warnOfImport(cfg, sagas, subscribed) })
@@ -189,7 +193,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 		}
 		w.Origin.Before += int64(len(chunk))
 		result.Imported += int64(len(written))
-		result.Skipped += int64(len(chunk) - len(written) - cfg.LeaveOutChanged.add(chunk))
+		result.Skipped += int64(len(chunk) - len(written) - listLeftOut(cfg.LeaveOutChanged, chunk))
 	}
 	if result.Skipped > 0 { // the import that stored them may not have been confirmed
 		if err := pgsql.AwaitStandbys(ctx, s.pool); err != nil {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/store/eventindex"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // IndexEvents indexes the log by event type and stream category, so that a read or a rebuild that selects few events
@@ -35,15 +37,15 @@ func IndexErasures(ctx context.Context, pool *pgxpool.Pool, schema string) error
 }
 
 func buildIndexes(ctx context.Context, pool *pgxpool.Pool, schema string, indexes eventindex.Set) error {
-	schema, err := schemaName(schema)
+	schema, err := session.SchemaName(schema)
 	if err != nil {
 		return err
 	}
-	if err := checkPool(ctx, pool); err != nil {
+	if err := session.CheckPool(ctx, pool); err != nil {
 		return err
 	}
 	err = pgsql.WithConn(ctx, pool.Config(), func(conn *pgx.Conn) error {
-		if _, pooler, err := inspectSession(ctx, conn); err != nil {
+		if _, pooler, err := session.Inspect(ctx, conn); err != nil {
 			return err
 		} else if pooler {
 			return errors.New("the connection goes through a pooler: connect directly")
@@ -52,7 +54,7 @@ func buildIndexes(ctx context.Context, pool *pgxpool.Pool, schema string, indexe
 	})
 	switch {
 	case pgsql.IsMissing(err):
-		return &SchemaError{Schema: schema, Want: latestVersion()}
+		return &SchemaError{Schema: schema, Want: inventory.Version}
 	case pgsql.Is(err, pgsql.InsufficientPrivilege):
 		return fmt.Errorf("postgres: index events: %w: connect as the role that runs migrations", err)
 	case err != nil:

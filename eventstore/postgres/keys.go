@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // rollbackTimeout bounds a rollback, which must run even if the caller's context has ended.
@@ -67,7 +68,7 @@ func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), er
 func (s *Store) lockKeyInDatabase(ctx context.Context, lock int64, claim eventstore.Claim) (pgx.Tx, error) {
 	tx, err := s.pool.Pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	if err != nil {
-		return nil, fmt.Errorf("postgres: hold key: %w", markOutage(err))
+		return nil, fmt.Errorf("postgres: hold key: %w", session.MarkOutage(err))
 	}
 	if err := s.tryLockKey(ctx, tx, lock, claim); err != nil {
 		rollback(ctx, tx)
@@ -79,7 +80,7 @@ func (s *Store) lockKeyInDatabase(ctx context.Context, lock int64, claim eventst
 func (s *Store) tryLockKey(ctx context.Context, tx pgsql.DB, lock int64, claim eventstore.Claim) error {
 	var free bool
 	if err := tx.QueryRow(ctx, s.sql.holdKey, lock).Scan(&free); err != nil {
-		return fmt.Errorf("postgres: hold key: %w", markOutage(err))
+		return fmt.Errorf("postgres: hold key: %w", session.MarkOutage(err))
 	}
 	if !free {
 		return &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/migrator"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
@@ -27,7 +28,7 @@ func (l *Log) ReadBlock(ctx context.Context, after, upTo int64, types []string, 
 	p := s.newReadPipeline()
 	p.replan = true // which also makes all results binary
 	p.add("SELECT "+pgsql.IndexOrderSQL, nil)
-	p.addRead(s.sql.requireHistory, after, upTo, expand(eventlog.BlockSQL(needs), s.cfg.Schema), func(rows pgx.Rows) (err error) {
+	p.addRead(s.sql.requireHistory, after, upTo, migrator.Expand(eventlog.BlockSQL(needs), s.cfg.Schema), func(rows pgx.Rows) (err error) {
 		block, err = eventlog.CollectBlock(rows, upTo, limit)
 		return err
 	}, after, upTo, limit, types)

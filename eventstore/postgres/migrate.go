@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/privileges"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 //go:embed migrations/*.sql
@@ -52,28 +53,17 @@ func (c MigrateConfig) withDefaults() (MigrateConfig, error) {
 		return c, fmt.Errorf("postgres: MigrateConfig.Partitions: %d is not between 1 and 4096", c.Partitions)
 	case c.RangeSize < 100:
 		return c, fmt.Errorf("postgres: MigrateConfig.RangeSize: %d is below 100", c.RangeSize)
-	case c.From < 0 || c.From > latestVersion():
-		return c, fmt.Errorf("postgres: MigrateConfig.From: %d is not between 0 and %d, the version of this release", c.From, latestVersion())
+	case c.From < 0 || c.From > inventory.Version:
+		return c, fmt.Errorf("postgres: MigrateConfig.From: %d is not between 0 and %d, the version of this release", c.From, inventory.Version)
 	}
 	var err error
-	c.Schema, err = schemaName(c.Schema)
+	c.Schema, err = session.SchemaName(c.Schema)
 	return c, err
 }
 
 func (c MigrateConfig) settings() migrator.Settings {
 	return migrator.Settings{Schema: c.Schema, Partitions: c.Partitions, RangeSize: c.RangeSize}
 }
-
-func migrations() []migrator.Migration { return migrator.Parse(migrationFiles) }
-
-// latestVersion reads no file, because every status asks for it. [migrator.Parse] checks that the numbers have no gap.
-func latestVersion() int {
-	files, _ := migrationFiles.ReadDir("migrations") // the directory is embedded
-	return len(files)
-}
-
-// MigrationsHash identifies the set of migrations, so that a template database can be named after it.
-func MigrationsHash() string { return migrator.Hash(migrations()) }
 
 // Migrate installs the schema or upgrades it to this release. It never downgrades, and takes no lock if the schema is
 // up to date. Any number of processes may call it concurrently: each migration runs in its own transaction under an
@@ -93,8 +83,8 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 	if err != nil {
 		return err
 	}
-	list := migrations()
-	if err := checkPool(ctx, pool); err != nil {
+	list := migrator.Parse(migrationFiles)
+	if err := session.CheckPool(ctx, pool); err != nil {
 		return err
 	}
 	have, err := migrator.Version(ctx, pool, cfg.Schema)
@@ -102,7 +92,10 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 		return err
 	}
 	if have > len(list) {
-		return checkVersion(ctx, pool, cfg.Schema, have, len(list))
+		if serves, err := migrator.Serves(ctx, pool, cfg.Schema, len(list)); err != nil || serves <= len(list) {
+			return err
+		}
+		return &SchemaError{Schema: cfg.Schema, Have: have, Want: len(list)}
 	}
 	if err := migrator.Run(ctx, pool, list[have:], cfg.settings(), cfg.Logger); err != nil {
 		return err
@@ -119,14 +112,14 @@ func MigrationScript(cfg MigrateConfig) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	list := migrations()
+	list := migrator.Parse(migrationFiles)
 	return migrator.Script(list[cfg.From:], cfg.settings()) + "\n" + privileges.Script(cfg.Schema), nil
 }
 
 // GrantsScript returns the SQL that grants role the privileges that a program needs at run time. They include no DDL
 // rights.
 func GrantsScript(schema, role string) (string, error) {
-	schema, err := schemaName(schema)
+	schema, err := session.SchemaName(schema)
 	if err != nil {
 		return "", err
 	}
@@ -138,43 +131,6 @@ func GrantsScript(schema, role string) (string, error) {
 		tag = "$x" + tag[1:]
 	}
 	grants := strings.Replace(grantsSQL, "{objects}", inventory.WorkerGrantsSQL(), 1)
-	grants = strings.ReplaceAll(expand(strings.ReplaceAll(grants, "$$", tag), schema), "{role}", pgsql.Quote(role))
+	grants = strings.ReplaceAll(migrator.Expand(strings.ReplaceAll(grants, "$$", tag), schema), "{role}", pgsql.Quote(role))
 	return grants + privileges.Script(schema), nil
 }
-
-// SchemaVersion returns the number of the last migration applied to schema, or 0 if there is no store. An empty schema
-// means "daybook". It writes nothing.
-func SchemaVersion(ctx context.Context, pool *pgxpool.Pool, schema string) (int, error) {
-	schema, err := schemaName(schema)
-	if err != nil {
-		return 0, err
-	}
-	return migrator.Version(ctx, pool, schema)
-}
-
-// checkVersion returns a SchemaError unless a program built for version want works with schema version have. A newer
-// schema records the oldest version that it supports.
-func checkVersion(ctx context.Context, q pgsql.DB, schema string, have, want int) error {
-	if have > want {
-		serves, err := migrator.Serves(ctx, q, schema, want)
-		if err != nil {
-			return err
-		}
-		if serves <= want {
-			return nil
-		}
-	}
-	if have != want {
-		return &SchemaError{Schema: schema, Have: have, Want: want}
-	}
-	return nil
-}
-
-func schemaName(name string) (string, error) {
-	if err := pgsql.CheckSchema(name); err != nil {
-		return "", fmt.Errorf("postgres: Schema: %w", err)
-	}
-	return cmp.Or(name, pgsql.DefaultSchema), nil
-}
-
-func expand(sql, schema string) string { return migrator.Expand(sql, schema) }

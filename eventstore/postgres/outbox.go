@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // Outbox reads the messages to be published, for relays and consumers. Create one per consumer, because it tracks that
@@ -97,7 +98,7 @@ func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventsto
 	}
 	r.queue(p, s)
 	if err := s.run(ctx, p); err != nil {
-		return eventstore.OutboxPage{}, fmt.Errorf("postgres: read the outbox: %w", markOutage(err))
+		return eventstore.OutboxPage{}, fmt.Errorf("postgres: read the outbox: %w", session.MarkOutage(err))
 	}
 	if withHead {
 		if _, ok := s.recordHead(got, known); !ok {
@@ -213,7 +214,7 @@ func (o *Outbox) Epochs(ctx context.Context) (current uuid.UUID, earlier []uuid.
 	rows, _ := o.log.store.pool.Query(ctx, o.log.store.sql.epochs) // CollectRows returns the error
 	list, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
 	if err != nil {
-		return uuid.UUID{}, nil, fmt.Errorf("postgres: read epochs: %w", markOutage(err))
+		return uuid.UUID{}, nil, fmt.Errorf("postgres: read epochs: %w", session.MarkOutage(err))
 	}
 	return list[len(list)-1], list[:len(list)-1], nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // sealEvents encrypts the personal values of prepared writes in place.
@@ -48,7 +49,7 @@ func (s *Store) matchesAdopted(ctx context.Context, claim eventstore.Claim, stor
 
 func (s *Store) seal(ctx context.Context, q pgsql.DB, payloads ...personal.Payload) error {
 	if err := s.keyring.Seal(ctx, q, s.cfg.Schema, payloads...); err != nil {
-		return fmt.Errorf("postgres: append: %w", markOutage(err))
+		return fmt.Errorf("postgres: append: %w", session.MarkOutage(err))
 	}
 	return nil
 }

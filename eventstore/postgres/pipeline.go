@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // pipeline sends statements in one round trip and one implicit transaction.
@@ -72,7 +73,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.resetOnStalePlan(err) {
 		err = s.runOnce(ctx, p)
 	}
-	return markOutage(eventlog.ExplainMissing(err))
+	return session.MarkOutage(eventlog.ExplainMissing(err))
 }
 
 func (s *Store) runOnce(ctx context.Context, p *pipeline) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // preparesKey marks, in their custom data, the connections for which [DetectPooler] has kept prepared statements. The
@@ -31,7 +32,7 @@ const preparesKey = "daybook.pooler_prepares"
 // pooler, skip this call and set [Config.SessionPooler].
 func DetectPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err error) {
 	pooler, err = adaptUnless(ctx, cfg, pgsql.PoolerPrepares)
-	if pooler && cachesStatements(cfg) {
+	if pooler && session.CachesStatements(cfg) {
 		pgsql.AfterConnect(cfg, func(_ context.Context, conn *pgx.Conn) error {
 			conn.PgConn().CustomData()[preparesKey] = true
 			return nil
@@ -58,22 +59,18 @@ func adaptUnless(ctx context.Context, cfg *pgxpool.Config, prepares func(context
 	avoidPreparedStatements(probe.ConnConfig) // the hooks of cfg may run queries
 	keep := false
 	err = pgsql.WithConn(ctx, probe, func(conn *pgx.Conn) (err error) {
-		if _, pooler, err = inspectSession(ctx, conn); pooler && cachesStatements(cfg) {
+		if _, pooler, err = session.Inspect(ctx, conn); pooler && session.CachesStatements(cfg) {
 			keep, err = prepares(ctx, conn)
 		}
 		return err
 	})
 	if err != nil {
-		return false, fmt.Errorf("postgres: connect: %w", markOutage(err))
+		return false, fmt.Errorf("postgres: connect: %w", session.MarkOutage(err))
 	}
 	if pooler && !keep {
 		avoidPreparedStatements(cfg.ConnConfig)
 	}
 	return pooler, nil
-}
-
-func cachesStatements(cfg *pgxpool.Config) bool {
-	return cfg.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
 }
 
 // avoidPreparedStatements replaces a query mode that a transaction pooler does not support.

@@ -11,6 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/migrator"
+	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/store/streamread"
 )
 
@@ -40,7 +42,7 @@ func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
 	}
 	var added int
 	if err := s.pool.maintenance(ctx).QueryRow(ctx, s.sql.ensureRanges, ahead).Scan(&added); err != nil {
-		return fmt.Errorf("postgres: add table partitions: %w", markOutage(err))
+		return fmt.Errorf("postgres: add table partitions: %w", session.MarkOutage(err))
 	}
 	if fault != "" {
 		s.cfg.Logger.Warn("daybook: advanced the position sequence", "reason", fault)
@@ -55,7 +57,7 @@ func (s *Store) readRanges(ctx context.Context) error {
 	var starts []int64
 	var top, size, drawn int64
 	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&starts, &top, &size, &drawn); err != nil {
-		return fmt.Errorf("postgres: list table partitions: %w", markOutage(err))
+		return fmt.Errorf("postgres: list table partitions: %w", session.MarkOutage(err))
 	}
 	s.ranges.layout.Store(streamread.NewLayout(s.cfg.Schema, s.sql.streams, starts, &s.ranges.hints))
 	s.sql.bounds.Update(starts, drawn)
@@ -103,8 +105,8 @@ func (s *Store) maxCheckpoint() int64 { return max(s.head.highest.Load(), s.head
 func (s *Store) sequenceFault(ctx context.Context) (string, error) {
 	var target *int64
 	var drawn, recorded, timeline int64
-	if err := s.pool.QueryRow(ctx, expand(sequenceFaultSQL, s.cfg.Schema)).Scan(&target, &drawn, &recorded, &timeline); err != nil {
-		return "", fmt.Errorf("postgres: check the position sequence: %w", markOutage(err))
+	if err := s.pool.QueryRow(ctx, migrator.Expand(sequenceFaultSQL, s.cfg.Schema)).Scan(&target, &drawn, &recorded, &timeline); err != nil {
+		return "", fmt.Errorf("postgres: check the position sequence: %w", session.MarkOutage(err))
 	}
 	switch {
 	case target != nil:

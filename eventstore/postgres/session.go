@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 )
 
 // ownConfig derives the configuration of the store's pool from the application's pool.
@@ -19,7 +19,7 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 	own.MinConns = min(own.MinConns, own.MaxConns)
 	own.MinIdleConns = min(own.MinIdleConns, own.MaxConns)
 	pgsql.AfterConnect(own, func(ctx context.Context, conn *pgx.Conn) error {
-		standby, pooler, err := inspectSession(ctx, conn)
+		standby, pooler, err := session.Inspect(ctx, conn)
 		switch {
 		case err != nil:
 			return fmt.Errorf("postgres: prepare connection: %w", err)
@@ -40,41 +40,8 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 	return own
 }
 
-// checkPool rejects a nil pool and any encoding other than UTF-8. The driver always sends UTF-8, which the server would
-// silently misread.
-func checkPool(ctx context.Context, pool *pgxpool.Pool) error {
-	if pool == nil {
-		return errors.New("postgres: pool is nil: pass the pool of the store's database")
-	}
-	conn, err := pool.Acquire(ctx)
-	if err != nil {
-		return fmt.Errorf("postgres: connect: %w", markOutage(err))
-	}
-	defer conn.Release()
-	for parameter, remedy := range map[string]string{
-		"server_encoding": "create the database with ENCODING 'UTF8'",
-		"client_encoding": "remove it from the connection string and the role's settings",
-	} {
-		// A pooler may not forward the parameter.
-		if got := conn.Conn().PgConn().ParameterStatus(parameter); got != "" && got != "UTF8" {
-			return fmt.Errorf("postgres: %s is %s, not UTF8: %s", parameter, got, remedy)
-		}
-	}
-	return nil
-}
-
 // restoreTimeout bounds restoring the session settings after an AfterRelease hook, which has no context.
 const restoreTimeout = 10 * time.Second
-
-// inspectSession reports whether conn leads to a standby or through a pooler. A pooler announces its own process ID
-// instead of the backend's. The check leaves no state on the server.
-func inspectSession(ctx context.Context, conn *pgx.Conn) (standby, pooler bool, err error) {
-	var backend uint32
-	if err := conn.QueryRow(ctx, `SELECT pg_is_in_recovery(), pg_backend_pid()`, pgx.QueryExecModeExec).Scan(&standby, &backend); err != nil {
-		return false, false, err
-	}
-	return standby, backend != conn.PgConn().PID(), nil
-}
 
 // restoreSessionAfterHooks keeps the store's settings when a hook of the application resets the session (RESET ALL).
 // A hook that sends nothing costs no round trip.

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"slices"
 	"time"
 
@@ -73,11 +74,12 @@ func (c ConsumerStatus) Foreign() bool { return registry.Kind(c.Kind).IsForeign(
 // Status returns the state of the store and all its consumers. Its cost depends on the number of consumers and blocked
 // keys, not on the number of events. It first asks resting consumers to store their progress, and gives them up to 250 ms.
 func (s *Store) Status(ctx context.Context) (Status, error) {
-	st := Status{Schema: s.cfg.Schema, SchemaVersion: latestVersion()}
-	var err error
-	if st.Epoch, err = readEpoch(ctx, s.pool, s.cfg.Schema); err != nil {
+	st := Status{Schema: s.cfg.Schema, SchemaVersion: inventory.Version}
+	epoch, err := readEpoch(ctx, s.pool, s.cfg.Schema)
+	if err != nil {
 		return st, err
 	}
+	st.Epoch = epoch.EpochInfo
 	progress.Refresh(ctx, s.pool, s.cfg.Schema)
 	if st.SafeHead, err = s.SafeHead(ctx); err != nil {
 		return st, err

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
@@ -54,7 +55,7 @@ func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eve
 		for e, err := range log.Matching(ctx, eventlog.TenantQuery{Tenant: tenant, After: after.Ordinal(), Through: end.Ordinal(), Filter: f}) {
 			if err != nil {
 				s.resetOnStalePlan(err)
-				err = fmt.Errorf("postgres: read the log: %w", markOutage(err))
+				err = fmt.Errorf("postgres: read the log: %w", session.MarkOutage(err))
 			}
 			if !yield(e, err) {
 				return

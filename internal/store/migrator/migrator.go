@@ -3,8 +3,6 @@ package migrator
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"hash/fnv"
 	"io/fs"
@@ -62,15 +60,6 @@ func Parse(files fs.FS) []Migration {
 		list = append(list, m)
 	}
 	return list
-}
-
-// Hash identifies a list of migrations.
-func Hash(list []Migration) string {
-	h := sha256.New()
-	for _, m := range list {
-		fmt.Fprintf(h, "%s\n%d\n%s", m.Name, len(m.sql), m.sql)
-	}
-	return hex.EncodeToString(h.Sum(nil))[:16]
 }
 
 // script returns the statements that make the migration's changes and record it.

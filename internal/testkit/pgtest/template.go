@@ -24,11 +24,14 @@ const abandonedAfter = 24 * time.Hour
 // readyTemplates holds the names of the templates that this process knows to exist.
 var readyTemplates sync.Map
 
-var migrationsHash = sync.OnceValue(postgres.MigrationsHash)
+var migrationsHash = sync.OnceValue(func() [sha256.Size]byte {
+	script, _ := postgres.MigrationScript(postgres.MigrateConfig{}) // the zero configuration is valid
+	return sha256.Sum256([]byte(script))
+})
 
 // templateName derives a template's name from a hash of the migrations and their configuration.
 func templateName(cfg postgres.MigrateConfig) string {
-	h := sha256.Sum256(fmt.Appendf(nil, "%s %#v compact", migrationsHash(), cfg))
+	h := sha256.Sum256(fmt.Appendf(nil, "%x %#v compact", migrationsHash(), cfg))
 	return fmt.Sprintf("daybook_template_%x", h[:8])
 }
 
