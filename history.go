@@ -36,7 +36,7 @@ func (a *App) ExportHistory(ctx context.Context, dir string, version int, more .
 	if err := history.CheckArguments(dir, version, tenancy.From(ctx)); err != nil {
 		return 0, err
 	}
-	store, err := a.Open(ctx)
+	store, err := a.openStore(ctx)
 	if err != nil {
 		return 0, err
 	}

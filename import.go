@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/importing"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // ImportOptions configures [App.Import]. The zero value works.
@@ -71,11 +72,11 @@ func (a *App) Import(ctx context.Context, events iter.Seq2[eventstore.Event[any]
 	case replay.Active(ctx):
 		return result, nil
 	}
-	store, err := a.Open(ctx)
+	store, err := a.openStore(ctx)
 	if err != nil {
 		return result, err
 	}
-	cfg := postgres.ImportConfig{RunEffects: opts.RunEffects, Publish: opts.Publish, RefuseTaken: true}
+	cfg := pgstore.ImportConfig{RunEffects: opts.RunEffects, Publish: opts.Publish, RefuseTaken: true}
 	left := new(postgres.ImportLeftOut)
 	if opts.LeaveOutChanged {
 		cfg.LeaveOutChanged = left

@@ -7,11 +7,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -27,7 +27,7 @@ type startConns struct {
 	pooler    bool
 	workers   *service.Pool // set only by [App.prepare]
 	// check runs the start-up checks.
-	check func(context.Context, *pgxpool.Pool, *postgres.Store) error
+	check func(context.Context, *pgxpool.Pool, *pgstore.Store) error
 }
 
 // forChecks returns the pool for the start-up checks.

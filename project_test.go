@@ -14,9 +14,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/store/development"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
@@ -154,7 +154,7 @@ func TestProjectionOfATopicResumesFromItsCheckpoint(t *testing.T) {
 	livetest.Check(t, api.Migrate(t.Context()))
 	token := apptest.PlaceOrder(t, api, "1").Token
 
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	subscription := outbox.SubscriptionConfig{Topic: "placed", Group: "reports"}
 	topic, err := delivery.NewSubscription(store.Outbox(), broker, delivery.SubscriptionConfig{SubscriptionConfig: subscription})
 	livetest.Check(t, err)

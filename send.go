@@ -190,14 +190,13 @@ func (a *App) addUnlessInvalid(ctx context.Context, prepared bus.Command, invali
 // add stores a command in the queue, in the transaction of ctx if there is one.
 func (a *App) add(ctx context.Context, prepared bus.Command) (operation uuid.UUID, repeated bool, err error) {
 	add := func(ctx context.Context, _ pgx.Tx) (err error) {
-		//lint:ignore SA1019 Add is deprecated only for applications.
 		operation, repeated, err = a.queue.Add(ctx, prepared)
 		return err
 	}
 	if joined.Active(ctx) {
 		err = a.writeInTx(ctx, add)
 	} else if err = add(ctx, nil); errors.Is(err, postgres.ErrNoRange) { // the first write after a failover
-		if store, openErr := a.Open(ctx); openErr == nil && store.EnsureRanges(ctx) == nil {
+		if store, openErr := a.openStore(ctx); openErr == nil && store.EnsureRanges(ctx) == nil {
 			err = add(ctx, nil)
 		}
 	}

@@ -228,7 +228,7 @@ func (a *App) takeMove(ctx context.Context, tenant string, number int64) (*mover
 
 // takeSide is [App.takeMove]. If the side is the source of a stored move, it refuses the tenant's deletion from now on.
 func (a *App) takeSide(ctx context.Context, tenant string, number int64, source bool) (*mover.Side, error) {
-	store, err := a.Open(ctx)
+	store, err := a.openStore(ctx)
 	if err != nil {
 		return nil, err
 	}

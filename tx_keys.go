@@ -22,7 +22,7 @@ func (a *App) refuseIfQueued(next bus.Handler) bus.Handler {
 		if err != nil || reply.Repeated || !keydetail.MustRollBack(ctx) || c.Key == c.ID.String() {
 			return reply, err
 		}
-		store, err := a.Open(ctx)
+		store, err := a.openStore(ctx)
 		if err != nil {
 			return bus.Reply{}, err
 		}

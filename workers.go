@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/speedups"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/inner"
@@ -20,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -129,10 +129,9 @@ func (a *App) newWorkers(from sources) (workers, error) {
 }
 
 // reportSpeedups logs the speed-ups that are off, and adds them to the report of the process.
-func (a *App) reportSpeedups(store *postgres.Store, cfg postgres.Config, conns *pgxpool.Config) {
+func (a *App) reportSpeedups(store *pgstore.Store, cfg pgstore.Config, conns *pgxpool.Config) {
 	speedups.Setup{
 		Program: &a.wiring, Bus: a.bus, Middleware: a.cfg.givenMiddleware,
-		//lint:ignore SA1019 Inline is deprecated only for applications.
 		Unshared: ability.Of(store).Unshared, Inline: cfg.Inline,
 		LocalBudget: a.cfg.Sagas.LocalBudget, RunsSagas: a.cfg.hasRole(Sagas),
 		Pooler: cfg.TransactionPooler, QueryMode: conns.ConnConfig.DefaultQueryExecMode,

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
@@ -78,7 +78,7 @@ func TestLargeCachedStateIsCopiedRarelyAndStaysExact(t *testing.T) {
 // A load does not read headers, but still tells an event of a newer release from an unknown one.
 func TestLoadFromPostgresRecognizesARenamedType(t *testing.T) {
 	t.Parallel()
-	store := livetest.Store(t, pgtest.New(t), postgres.Config{})
+	store := livetest.Store(t, pgtest.New(t), pgstore.Config{})
 	for name, test := range map[string]struct {
 		options []eventstore.TypeOption
 		newer   bool

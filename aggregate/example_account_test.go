@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -78,7 +77,7 @@ var Type = aggregate.Define("account", Account.Evolve, eventstore.NewCatalog(
 // This example defines an account, and sends its commands through an App. In a real program, everything up to Type
 // belongs in a domain package.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{})
 		defer app.Close()
 		accounts := daybook.Aggregate(app, Type)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -65,7 +65,7 @@ func (g *groupGate) open() {
 type busyShop struct {
 	t       *testing.T
 	pool    *pgxpool.Pool
-	store   *postgres.Store
+	store   *pgstore.Store
 	gate    *groupGate
 	shelves *aggregate.Repository[shelf, event]
 	other   *aggregate.Repository[shelf, event]
@@ -77,9 +77,9 @@ func newBusyShop(t *testing.T, routes ...eventstore.Route) *busyShop {
 	config.ConnConfig.Tracer = s.gate
 	traced := must[*pgxpool.Pool](t)(pgxpool.NewWithConfig(t.Context(), config))
 	t.Cleanup(traced.Close)
-	s.store = livetest.Store(t, traced, postgres.Config{MaxConns: 8, Routes: routes})
+	s.store = livetest.Store(t, traced, pgstore.Config{MaxConns: 8, Routes: routes})
 	s.shelves = aggregate.NewRepository(s.store, shelfType, aggregate.WithCache(1<<20))
-	s.other = aggregate.NewRepository(livetest.Store(t, s.pool, postgres.Config{}), shelfType)
+	s.other = aggregate.NewRepository(livetest.Store(t, s.pool, pgstore.Config{}), shelfType)
 
 	var deciding, idle sync.WaitGroup
 	for i := range 5 {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -50,7 +50,7 @@ type quietShop struct {
 	t       *testing.T
 	ctx     context.Context
 	pool    *pgxpool.Pool
-	store   *postgres.Store
+	store   *pgstore.Store
 	trips   commandTrips
 	shelves *aggregate.Repository[shelf, event]
 	other   *aggregate.Repository[shelf, event]
@@ -60,7 +60,7 @@ func newQuietShop(t *testing.T) *quietShop {
 	s := &quietShop{t: t, ctx: context.WithValue(t.Context(), countedKey{}, true), pool: pgtest.New(t)}
 	config := s.pool.Config()
 	config.ConnConfig.Tracer = &s.trips
-	s.store = livetest.Store(t, livetest.Connect(t, config), postgres.Config{MaxConns: 4})
+	s.store = livetest.Store(t, livetest.Connect(t, config), pgstore.Config{MaxConns: 4})
 	s.other = aggregate.NewRepository(s.store, shelfType)
 	return s
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -54,11 +54,11 @@ func TestLostEventsAreFoundUnderOtherChoices(t *testing.T) {
 		pool := pgtest.New(t)
 		config := pool.Config()
 		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
-		testLostEvents(t, pool, livetest.Store(t, livetest.Connect(t, config), postgres.Config{MaxConns: 4, TransactionPooler: true}))
+		testLostEvents(t, pool, livetest.Store(t, livetest.Connect(t, config), pgstore.Config{MaxConns: 4, TransactionPooler: true}))
 	})
 	t.Run("inline handler", func(t *testing.T) {
 		pool := pgtest.New(t)
-		cfg := postgres.Config{MaxConns: 4}
+		cfg := pgstore.Config{MaxConns: 4}
 		cfg.Inline = livetest.InlineFunc(func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error { return nil })
 		testLostEvents(t, pool, livetest.Store(t, pool, cfg))
 	})
@@ -67,7 +67,7 @@ func TestLostEventsAreFoundUnderOtherChoices(t *testing.T) {
 func testLostEvents(t *testing.T, pool *pgxpool.Pool, store aggregate.Store) {
 	type decision = func(shelf) ([]event, error)
 	shelves := aggregate.NewRepository(store, shelfType, aggregate.WithCache(1<<20))
-	other := aggregate.NewRepository(livetest.Store(t, pool, postgres.Config{MaxConns: 4}), shelfType)
+	other := aggregate.NewRepository(livetest.Store(t, pool, pgstore.Config{MaxConns: 4}), shelfType)
 	handle := func(id string, decide decision, opts ...aggregate.HandleOption) error {
 		_, err := shelves.Handle(t.Context(), id, decide, opts...)
 		return err
@@ -128,7 +128,7 @@ func TestConflictNamesALostEvent(t *testing.T) {
 	s := newQuietShop(t)
 	s.writeElsewhere("a", stock("pen"))
 	s.writeElsewhere("a", stock("glue"))
-	shelves := aggregate.NewRepository(livetest.Store(t, s.pool, postgres.Config{MaxConns: 4}), shelfType)
+	shelves := aggregate.NewRepository(livetest.Store(t, s.pool, pgstore.Config{MaxConns: 4}), shelfType)
 	_, err := shelves.Handle(t.Context(), "a", func(state shelf) ([]event, error) {
 		loseLastEvent(t, s.pool, "a")
 		s.writeElsewhere("a", stock("tape"))

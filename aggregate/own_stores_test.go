@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -64,7 +64,7 @@ func TestWrappedStoresAreRefused(t *testing.T) {
 func TestOtherSnapshotStoresAreRefused(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
-	for _, other := range []snapshot.Store{embeddingSnapshots{store.Snapshots()}, new(postgres.Snapshots)} {
+	for _, other := range []snapshot.Store{embeddingSnapshots{store.Snapshots()}, new(pgstore.Snapshots)} {
 		text := panicOf(func() { newCounts(store, aggregate.WithSnapshots(other, snapshot.Every(1))) })
 		wantRefusal(t, "NewRepository", text, other, "App.Snapshots")
 	}

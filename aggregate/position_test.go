@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -138,12 +138,12 @@ func TestAtPositionKeepsStatesWithinTheCacheSize(t *testing.T) {
 func TestAtPositionSkipsToASnapshotOrPeriodBeforeIt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, store := range []eventstore.Store{memory.New(memory.Config{}), livetest.Store(t, pgtest.New(t), postgres.Config{})} {
+	for _, store := range []eventstore.Store{memory.New(memory.Config{}), livetest.Store(t, pgtest.New(t), pgstore.Config{})} {
 		var snapshots snapshot.Store
 		switch s := store.(type) {
 		case *memory.Store:
 			snapshots = s.Snapshots()
-		case *postgres.Store:
+		case *pgstore.Store:
 			snapshots = s.Snapshots()
 		}
 		seen := &spyObserver{}
@@ -201,7 +201,7 @@ func TestAtPositionReturnsOnlyFinalStates(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	shelves := newShelves(store)
 	handled := must[aggregate.Result[shelf]](t)
 	want := func(id string, position, pens int) {

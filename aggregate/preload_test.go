@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -68,7 +68,7 @@ func (*preloadTrips) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEnd
 // preloadStore calls onRead before every read.
 type preloadStore struct {
 	ability.Fake
-	*postgres.Store
+	*pgstore.Store
 	trips  preloadTrips
 	onRead func(id string)
 }
@@ -80,7 +80,7 @@ func (s *preloadStore) ReadStream(ctx context.Context, stream eventstore.StreamI
 	return s.Store.ReadStream(ctx, stream, r)
 }
 
-func newPreloadStore(t *testing.T, db *pgxpool.Pool, cfg postgres.Config) *preloadStore {
+func newPreloadStore(t *testing.T, db *pgxpool.Pool, cfg pgstore.Config) *preloadStore {
 	t.Helper()
 	s, config := &preloadStore{}, db.Config()
 	config.ConnConfig.Tracer = &s.trips
@@ -89,7 +89,7 @@ func newPreloadStore(t *testing.T, db *pgxpool.Pool, cfg postgres.Config) *prelo
 		t.Fatal(err)
 	}
 	t.Cleanup(pool.Close)
-	if s.Store, err = postgres.New(t.Context(), pool, cfg); err != nil {
+	if s.Store, err = pgstore.New(t.Context(), pool, cfg); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
@@ -100,7 +100,7 @@ func TestPreloadSharesRoundTrips(t *testing.T) {
 	t.Parallel()
 	db := pgtest.New(t)
 	for _, pooler := range []bool{false, true} {
-		s := newPreloadStore(t, db, postgres.Config{TransactionPooler: pooler})
+		s := newPreloadStore(t, db, pgstore.Config{TransactionPooler: pooler})
 		snapshots := aggregate.WithSnapshots(s.Snapshots(), snapshot.Every(10))
 		cached, plain := aggregate.NewRepository(s, pileType, snapshots, aggregate.WithCache(1<<20)), aggregate.NewRepository(s, pileType)
 		var ids []string
@@ -129,7 +129,7 @@ func TestPreloadSharesRoundTrips(t *testing.T) {
 
 func TestPreloadConflictsOnlyOnUsedAggregates(t *testing.T) {
 	t.Parallel()
-	for _, s := range []aggregate.Store{memory.New(memory.Config{}), newPreloadStore(t, pgtest.New(t), postgres.Config{})} {
+	for _, s := range []aggregate.Store{memory.New(memory.Config{}), newPreloadStore(t, pgtest.New(t), pgstore.Config{})} {
 		r, runs := aggregate.NewRepository(s, pileType), 0
 		growPile(t, r, "used", 600)
 		growPile(t, r, "used", 600) // more than a page
@@ -173,7 +173,7 @@ func TestPreloadMisuse(t *testing.T) {
 
 func TestPreloadDiscardsResultsAfterADrop(t *testing.T) {
 	t.Parallel()
-	s := newPreloadStore(t, pgtest.New(t), postgres.Config{})
+	s := newPreloadStore(t, pgtest.New(t), pgstore.Config{})
 	r := aggregate.NewRepository(s, pileType, aggregate.WithSnapshots(s.Snapshots(), snapshot.Every(100)), aggregate.WithCache(1<<20))
 	growPile(t, r, "a", 1)
 	growPile(t, r, "b", 1)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -106,9 +106,9 @@ func TestHotStreamOfSmallStoresKeepsItsOutboxInOrder(t *testing.T) {
 	}}}
 	typ := aggregate.Define("shelf", shelf.Evolve, shelfCatalog, aggregate.PartitionedBy(func(id string) string { return "key of " + id }))
 	var running sync.WaitGroup
-	var store *postgres.Store
+	var store *pgstore.Store
 	for _, conns := range []int32{1, 2, 4} {
-		own := livetest.Store(t, pool, postgres.Config{MaxConns: conns, Routes: routes})
+		own := livetest.Store(t, pool, pgstore.Config{MaxConns: conns, Routes: routes})
 		store = own
 		shelves := aggregate.NewRepository(own, typ, aggregate.WithCache(1<<20))
 		for caller := range callers {

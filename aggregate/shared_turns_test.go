@@ -13,7 +13,6 @@ import (
 func TestTurnSavesReadsButDecidesNothing(t *testing.T) {
 	t.Parallel()
 	s := newBusyShop(t)
-	//lint:ignore SA1019 Abilities is deprecated only for applications.
 	table, hot := ability.Of(s.store).ChainTable(), shelfType.Stream("hot")
 	handle := func(r *aggregate.Repository[shelf, event], decide func(shelf) ([]event, error)) aggregate.Result[shelf] {
 		return must[aggregate.Result[shelf]](t)(r.Handle(t.Context(), "hot", decide))

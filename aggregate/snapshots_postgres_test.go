@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
@@ -14,7 +14,7 @@ import (
 func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	w := &spyObserver{}
 	open := func(opts ...aggregate.Option) *aggregate.Repository[count, event] {
 		return newCounts(store, append(opts, aggregate.WithSnapshots(store.Snapshots(), withoutLogs(snapshot.Every(100))), aggregate.WithObserver(w))...)

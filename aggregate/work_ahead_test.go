@@ -8,7 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -16,8 +16,8 @@ import (
 func TestRepeatedDecisionReadsItsStreamsTogether(t *testing.T) {
 	t.Parallel()
 	db := pgtest.New(t)
-	s := newPreloadStore(t, db, postgres.Config{})
-	other := aggregate.NewRepository(livetest.Store(t, db, postgres.Config{}), pileType)
+	s := newPreloadStore(t, db, pgstore.Config{})
+	other := aggregate.NewRepository(livetest.Store(t, db, pgstore.Config{}), pileType)
 	for name, c := range map[string]struct {
 		options      []aggregate.Option
 		first, again int // the piles that each decision uses
@@ -63,8 +63,8 @@ func TestRepeatedDecisionReadsItsStreamsTogether(t *testing.T) {
 func TestStreamThatIsNoLongerUsedFailsNoDecision(t *testing.T) {
 	t.Parallel()
 	db := pgtest.New(t)
-	s := newPreloadStore(t, db, postgres.Config{})
-	store := livetest.Store(t, db, postgres.Config{})
+	s := newPreloadStore(t, db, pgstore.Config{})
+	store := livetest.Store(t, db, pgstore.Config{})
 	r, other := aggregate.NewRepository(s, pileType), aggregate.NewRepository(store, pileType)
 	growPile(t, other, "used", 1)
 	growPile(t, other, "spoiled", 1)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -41,7 +41,7 @@ func alternately(name string, first, second func() (float64, error)) ([]float64,
 // command fails.
 func laneFigure(ctx context.Context, e *env) (figure, error) {
 	const callers = 64
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: callers})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: callers})
 	if err != nil {
 		return figure{}, err
 	}
@@ -61,7 +61,7 @@ func laneFigure(ctx context.Context, e *env) (figure, error) {
 
 // cacheFigure compares commands on streams of 1,000 events with and without a cache.
 func cacheFigure(ctx context.Context, e *env) (figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return figure{}, err
 	}
@@ -92,7 +92,7 @@ func cacheFigure(ctx context.Context, e *env) (figure, error) {
 // snapshotFigure compares loading a stream of 30,000 events that has a snapshot with loading one of 100 events.
 func snapshotFigure(ctx context.Context, e *env) (figure, error) {
 	const length, behind = 30_000, 99 // the oldest snapshot that Every(100) allows
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return figure{}, err
 	}
@@ -129,7 +129,7 @@ func snapshotFigure(ctx context.Context, e *env) (figure, error) {
 // those of the append figures.
 func keyFigure(ctx context.Context, e *env) (figure, error) {
 	const callers = 32
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: callers})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: callers})
 	if err != nil {
 		return figure{}, err
 	}
@@ -183,11 +183,11 @@ func freshStreams() func(caller, n int) string {
 
 func countOne(int64) ([]counted, error) { return []counted{{Cents: 1}}, nil }
 
-func fillCounter(ctx context.Context, store *postgres.Store, id string, n int) error {
+func fillCounter(ctx context.Context, store *pgstore.Store, id string, n int) error {
 	return moreOfCounter(ctx, store, id, 0, n)
 }
 
-func moreOfCounter(ctx context.Context, store *postgres.Store, id string, from, n int) error {
+func moreOfCounter(ctx context.Context, store *pgstore.Store, id string, from, n int) error {
 	for n > 0 {
 		part := min(n, 1000)
 		events := make([]eventstore.EventData, part)

@@ -17,9 +17,9 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -48,7 +48,7 @@ func nthKeyed(n int) any     { return keyedCall{strconv.Itoa(n % dispatchKeys), 
 func nthUnordered(n int) any { return unorderedCall{Key: strconv.Itoa(n)} }
 
 // callBus has handlers that wait as if for a remote service, and then append one event. A command out of order fails.
-func callBus(store *postgres.Store) *bus.Bus {
+func callBus(store *pgstore.Store) *bus.Bus {
 	notebooks := aggregate.NewRepository(store, notebook)
 	handle := func(ctx context.Context, c keyedCall) (bus.Reply, error) {
 		backoff.Sleep(ctx, handlerWait)
@@ -78,7 +78,7 @@ func dispatchFigures(name string, nth func(int) any) func(context.Context, *env)
 		defer second.Close()
 		var sides []side
 		for _, f := range []*fleet{{size: 4, pool: e.pool, nth: nth}, {size: 1, pool: second, nth: nth}} {
-			if f.store, err = postgres.New(ctx, f.pool, postgres.Config{}); err != nil {
+			if f.store, err = pgstore.New(ctx, f.pool, pgstore.Config{}); err != nil {
 				return nil, err
 			}
 			defer f.store.Close()
@@ -105,7 +105,7 @@ func dispatchFigures(name string, nth func(int) any) func(context.Context, *env)
 type fleet struct {
 	size  int
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 	nth   func(int) any
 	sent  int
 }
@@ -183,7 +183,7 @@ func runWorkerProcess(ctx context.Context) error {
 		return err
 	}
 	defer pool.Close()
-	store, err := postgres.New(ctx, pool, postgres.Config{})
+	store, err := pgstore.New(ctx, pool, pgstore.Config{})
 	if err != nil {
 		return err
 	}

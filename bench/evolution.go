@@ -12,10 +12,10 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 var evolutionEvents = flag.Int("evolution-events", logEvents, "log size and decodes per round of the group evolution, a multiple of 2000")
@@ -106,7 +106,7 @@ func decodeFigures(ctx context.Context, e *env, calls int) (figures []figure, er
 
 // storeAndRead passes one event of each catalog through the store, which encrypts personal fields.
 func storeAndRead(ctx context.Context, e *env, events map[*eventstore.Catalog]any) (map[*eventstore.Catalog]eventstore.RecordedEvent, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return nil, err
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/bench/statements"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -66,7 +66,7 @@ func fanoutViews(matching, idle int) (views []projection.Definition, names []pro
 // runningViews is a database whose views are being projected.
 type runningViews struct {
 	pool     *pgxpool.Pool
-	store    *postgres.Store
+	store    *pgstore.Store
 	names    []projection.Named
 	appended atomic.Int64
 }
@@ -90,7 +90,7 @@ func withViews(ctx context.Context, e *env, matching, idle int, tracer pgx.Query
 		return err
 	}
 	defer traced.Close()
-	store, err := postgres.New(ctx, traced, postgres.Config{MaxConns: 32})
+	store, err := pgstore.New(ctx, traced, pgstore.Config{MaxConns: 32})
 	if err != nil {
 		return err
 	}

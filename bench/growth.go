@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -29,7 +30,7 @@ var grownAccount = aggregate.Define("account", func(cents int64, p posted) int64
 // grownLog is a store with the streams "account-0" and up, each written at one time, and "account-spread0" and up,
 // whose events lie evenly over the log.
 type grownLog struct {
-	*postgres.Store
+	*pgstore.Store
 	accounts *aggregate.Repository[int64, posted]
 	event    eventstore.EventData
 	streams  int
@@ -185,7 +186,7 @@ func newGrownLog(ctx context.Context, e *env, schema string, events int, rangeSi
 	if err := postgres.Migrate(ctx, e.pool, postgres.MigrateConfig{Schema: schema, RangeSize: rangeSize}); err != nil {
 		return nil, err
 	}
-	store, err := postgres.New(ctx, e.pool, postgres.Config{Schema: schema, MaxConns: 32, Logger: slog.New(slog.DiscardHandler)})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{Schema: schema, MaxConns: 32, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return nil, err
 	}

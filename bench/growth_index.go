@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const indexedEvents, indexedMatches = 1_000_000, 1000
@@ -22,7 +23,7 @@ func indexFigures(ctx context.Context, e *env) ([]figure, error) {
 	if _, err := e.pool.Exec(ctx, `VACUUM ANALYZE daybook.events_1`); err != nil {
 		return nil, err
 	}
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +56,7 @@ func indexFigures(ctx context.Context, e *env) ([]figure, error) {
 }
 
 // filteredReads returns the passes over the log per second.
-func filteredReads(ctx context.Context, store *postgres.Store, f eventstore.Filter) (float64, error) {
+func filteredReads(ctx context.Context, store *pgstore.Store, f eventstore.Filter) (float64, error) {
 	return callsPerSecond(ctx, 1, 300*time.Millisecond, func(ctx context.Context, _, _ int) error {
 		n := 0
 		for _, err := range store.ReadAll(ctx, eventstore.Position{}, f) {
@@ -78,7 +79,7 @@ func printIndexCost(ctx context.Context, e *env) error {
 		if err := postgres.Migrate(ctx, e.pool, postgres.MigrateConfig{Schema: schema}); err != nil {
 			return err
 		}
-		store, err := postgres.New(ctx, e.pool, postgres.Config{Schema: schema, MaxConns: 32})
+		store, err := pgstore.New(ctx, e.pool, pgstore.Config{Schema: schema, MaxConns: 32})
 		if err != nil {
 			return err
 		}

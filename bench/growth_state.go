@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 type itemStocked struct{ Item string }
@@ -29,7 +29,7 @@ var inventoryType = aggregate.Define("inventory", func(s inventory, e itemStocke
 // largeStateFigure compares the time of one caller's commands on cached states with 10,000 and with 100 map entries.
 // Each command changes one entry.
 func largeStateFigure(ctx context.Context, e *env) (figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return figure{}, err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -24,7 +24,7 @@ const (
 // writers queue for one hot stream. A waiting writer must not hold back the safe head, which would delay the quiet
 // stream by hundreds of milliseconds. The ratio includes the hot stream's load on the machine.
 func hotFigures(ctx context.Context, e *env) ([]figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: hotWriters + 8})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: hotWriters + 8})
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func hotFigures(ctx context.Context, e *env) ([]figure, error) {
 	return []figure{newFigure("hot", "quiet stream → read model, beside 64 writers on one stream", "×", "the same stream alone", 10, false, ratios)}, nil
 }
 
-func hotRatios(ctx context.Context, e *env, store *postgres.Store) ([]float64, error) {
+func hotRatios(ctx context.Context, e *env, store *pgstore.Store) ([]float64, error) {
 	ratios := make([]float64, 0, rounds)
 	for range rounds {
 		alone, err := quietDelay(ctx, e, store)
@@ -71,7 +71,7 @@ func hotRatios(ctx context.Context, e *env, store *postgres.Store) ([]float64, e
 }
 
 // quietDelay returns the median time from the return of an append until its row is readable.
-func quietDelay(ctx context.Context, e *env, store *postgres.Store) (time.Duration, error) {
+func quietDelay(ctx context.Context, e *env, store *pgstore.Store) (time.Duration, error) {
 	var delays []time.Duration
 	ticker := time.NewTicker(quietEvery)
 	defer ticker.Stop()

@@ -8,12 +8,12 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // bulkImportFigures compares Import with appends of the same events. Only a single caller keeps the source's order.
 func bulkImportFigures(ctx context.Context, e *env) ([]figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: 32})
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func bulkImportFigures(ctx context.Context, e *env) ([]figure, error) {
 }
 
 // importFor imports streams as long as those of appendFor, 500 interleaved at a time, and returns events per second.
-func importFor(ctx context.Context, store *postgres.Store, d time.Duration) (float64, error) {
+func importFor(ctx context.Context, store *pgstore.Store, d time.Duration) (float64, error) {
 	const interleaved, length = 500, appendsPerName * eventsPerAppend
 	run, start := benchRun.Add(1), time.Now()
 	result, err := store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
@@ -51,6 +51,6 @@ func importFor(ctx context.Context, store *postgres.Store, d time.Duration) (flo
 				return
 			}
 		}
-	}, postgres.ImportConfig{})
+	}, pgstore.ImportConfig{})
 	return float64(result.Imported) / time.Since(start).Seconds(), err
 }

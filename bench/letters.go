@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -20,7 +20,7 @@ const (
 
 // letterFigures measures how much parked partition keys slow down the other keys.
 func letterFigures(ctx context.Context, e *env) ([]figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: 32})
 	if err != nil {
 		return nil, err
 	}

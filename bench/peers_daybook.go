@@ -8,12 +8,12 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // daybookPeer is a store and a repository without App, bus or view. It has the peers' pool size.
 type daybookPeer struct {
-	store     *postgres.Store
+	store     *pgstore.Store
 	notebooks *aggregate.Repository[int, noted]
 	event     eventstore.EventData
 }
@@ -24,7 +24,7 @@ func openDaybookPeer(ctx context.Context, e *env) (*daybookPeer, error) {
 		return nil, err
 	}
 	event.ID = uuid.Nil // each append makes its own
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: peerConns})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: peerConns})
 	if err != nil {
 		return nil, err
 	}

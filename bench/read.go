@@ -14,7 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -59,7 +59,7 @@ func readFigures(ctx context.Context, e *env) ([]figure, error) {
 	if err := fillLog(ctx, e, catalog, logEvents); err != nil {
 		return nil, err
 	}
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func readFigures(ctx context.Context, e *env) ([]figure, error) {
 	}, nil
 }
 
-func readDecoded(ctx context.Context, store *postgres.Store, catalog *eventstore.Catalog, limit int, each func(n int)) (int, error) {
+func readDecoded(ctx context.Context, store *pgstore.Store, catalog *eventstore.Catalog, limit int, each func(n int)) (int, error) {
 	n, cents := 0, int64(0)
 	for e, err := range store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{Limit: limit}) {
 		if err != nil {
@@ -111,7 +111,7 @@ func readDecoded(ctx context.Context, store *postgres.Store, catalog *eventstore
 }
 
 // peakMemory returns the most memory, in MiB, that the process held while it read the whole log.
-func peakMemory(ctx context.Context, store *postgres.Store, catalog *eventstore.Catalog) (float64, error) {
+func peakMemory(ctx context.Context, store *pgstore.Store, catalog *eventstore.Catalog) (float64, error) {
 	runtime.GC()
 	var peak uint64
 	n, err := readDecoded(ctx, store, catalog, 0, func(n int) {

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -19,7 +19,7 @@ var rebuildEvents = flag.Int("rebuild-events", logEvents, "log size of the rebui
 // rebuilds measures replays of one log.
 type rebuilds struct {
 	*env
-	store   *postgres.Store
+	store   *pgstore.Store
 	catalog *eventstore.Catalog
 }
 
@@ -36,7 +36,7 @@ func withRebuildLog(measure func(ctx context.Context, r rebuilds, n int) ([]figu
 		if err := fillLog(ctx, e, r.catalog, n); err != nil {
 			return nil, err
 		}
-		if r.store, err = postgres.New(ctx, e.pool, postgres.Config{}); err != nil {
+		if r.store, err = pgstore.New(ctx, e.pool, pgstore.Config{}); err != nil {
 			return nil, err
 		}
 		defer r.store.Close()
@@ -139,7 +139,7 @@ func (r rebuilds) handler(name string, keys int) projection.Definition {
 }
 
 // timeBuild installs p, replays the first events of the log and switches to it.
-func timeBuild(ctx context.Context, e *env, store *postgres.Store, p projection.Definition, events int) (time.Duration, error) {
+func timeBuild(ctx context.Context, e *env, store *pgstore.Store, p projection.Definition, events int) (time.Duration, error) {
 	runner, err := projection.NewRunner(e.pool, store.Log(), projection.Config{}, p)
 	if err != nil {
 		return 0, err

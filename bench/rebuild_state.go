@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
 // stateRebuildFigures builds a state view from one stream, each of whose events adds an entry to a map.
 func stateRebuildFigures(ctx context.Context, e *env) ([]figure, error) {
 	const few, many = 2000, 20_000
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func stateRebuildFigures(ctx context.Context, e *env) ([]figure, error) {
 }
 
 // timeStateBuild builds a version from the first events of the log, and checks its row.
-func timeStateBuild(ctx context.Context, e *env, store *postgres.Store, version, events int) (time.Duration, error) {
+func timeStateBuild(ctx context.Context, e *env, store *pgstore.Store, version, events int) (time.Duration, error) {
 	view := projection.View[string, inventory]{Name: fmt.Sprint("inventory", events), Version: version, Folds: projection.StateOf(inventoryType)}
 	took, err := timeBuild(ctx, e, store, view, events)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -33,7 +33,7 @@ func typeRebuildFigures(ctx context.Context, e *env) ([]figure, error) {
 		if err := fillLog(ctx, e, eventstore.NewCatalog(postedType), typedEvents, names...); err != nil {
 			return nil, err
 		}
-		store, err := postgres.New(ctx, e.pool, postgres.Config{})
+		store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 		if err != nil {
 			return nil, err
 		}

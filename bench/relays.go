@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/jetstream"
 )
@@ -30,9 +30,9 @@ const (
 )
 
 // withRoutedStore gives a measurement a store that writes all events to the outbox.
-func withRoutedStore(measure func(context.Context, *env, *postgres.Store) ([]figure, error)) func(context.Context, *env) ([]figure, error) {
+func withRoutedStore(measure func(context.Context, *env, *pgstore.Store) ([]figure, error)) func(context.Context, *env) ([]figure, error) {
 	return func(ctx context.Context, e *env) ([]figure, error) {
-		store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32, Routes: route})
+		store, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: 32, Routes: route})
 		if err != nil {
 			return nil, err
 		}
@@ -97,7 +97,7 @@ func until(ctx context.Context, all <-chan struct{}, run func(context.Context) e
 	}
 }
 
-func relayIntoFreeBroker(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
+func relayIntoFreeBroker(ctx context.Context, e *env, store *pgstore.Store) ([]figure, error) {
 	ratios := make([]float64, 0, rounds)
 	for range rounds {
 		to := newCounting(forwarded)
@@ -118,7 +118,7 @@ func relayIntoFreeBroker(ctx context.Context, e *env, store *postgres.Store) ([]
 
 // relayIntoJetStream uses a JetStream in this process, which confirms each message. Each side uses its own library's
 // adapter.
-func relayIntoJetStream(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
+func relayIntoJetStream(ctx context.Context, e *env, store *pgstore.Store) ([]figure, error) {
 	const n = forwardedToJetStream
 	server, err := startJetStream(0)
 	if err != nil {
@@ -178,7 +178,7 @@ func forwarderFigure(broker string, bound float64, ratios []float64) []figure {
 }
 
 // outboxRate publishes the messages that count expects from the outbox.
-func outboxRate(ctx context.Context, e *env, store *postgres.Store, to message.Publisher, cfg delivery.Config, count *counting) (float64, error) {
+func outboxRate(ctx context.Context, e *env, store *pgstore.Store, to message.Publisher, cfg delivery.Config, count *counting) (float64, error) {
 	if err := appendEvents(ctx, store, int(count.want)); err != nil {
 		return 0, err
 	}
@@ -199,7 +199,7 @@ func outboxRate(ctx context.Context, e *env, store *postgres.Store, to message.P
 const appenders = 32
 
 // appendEvents appends n events, three per stream, so that they spread over all partitions.
-func appendEvents(ctx context.Context, store *postgres.Store, n int) error {
+func appendEvents(ctx context.Context, store *pgstore.Store, n int) error {
 	ctx = eventstore.WithMetadata(ctx, sample)
 	run := benchRun.Add(1)
 	var next atomic.Int64
@@ -233,7 +233,7 @@ func appendEvents(ctx context.Context, store *postgres.Store, n int) error {
 
 // fourRelays compares four relays with one. JetStream is a few milliseconds away, because all relays share this
 // machine's processors: without a delay, only the processors would be measured.
-func fourRelays(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
+func fourRelays(ctx context.Context, e *env, store *pgstore.Store) ([]figure, error) {
 	broker, err := startJetStream(distance)
 	if err != nil {
 		return nil, err
@@ -254,7 +254,7 @@ func fourRelays(ctx context.Context, e *env, store *postgres.Store) ([]figure, e
 }
 
 // publishWith waits until the relays have divided the segments, so that only publishing is measured.
-func publishWith(ctx context.Context, e *env, store *postgres.Store, broker *jetStream, n int) (time.Duration, error) {
+func publishWith(ctx context.Context, e *env, store *pgstore.Store, broker *jetStream, n int) (time.Duration, error) {
 	ctx, stop := context.WithTimeout(ctx, 2*time.Minute)
 	defer stop()
 	to := newCounting(delivered)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const topic = "bench"
@@ -14,12 +14,12 @@ var route = []eventstore.Route{{Topic: topic}}
 
 // outboxCost compares appends of a store that publishes with appends of one that does not.
 func outboxCost(ctx context.Context, e *env) ([]figure, error) {
-	with, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32, Routes: route})
+	with, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: 32, Routes: route})
 	if err != nil {
 		return nil, err
 	}
 	defer with.Close()
-	without, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32})
+	without, err := pgstore.New(ctx, e.pool, pgstore.Config{MaxConns: 32})
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func outboxCost(ctx context.Context, e *env) ([]figure, error) {
 	var figures []figure
 	for _, callers := range []int{1, 32} {
 		ratios := make([]float64, 0, rounds)
-		for _, store := range []*postgres.Store{without, with} { // warm connections, plans and pages
+		for _, store := range []*pgstore.Store{without, with} { // warm connections, plans and pages
 			if _, err := appendFor(ctx, store, callers, slot/4); err != nil {
 				return nil, err
 			}

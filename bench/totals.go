@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -26,7 +26,7 @@ var (
 )
 
 // followTotals keeps the read model up to date until stop is called.
-func followTotals(ctx context.Context, e *env, store *postgres.Store) (stop func() error, err error) {
+func followTotals(ctx context.Context, e *env, store *pgstore.Store) (stop func() error, err error) {
 	if err := projection.Install(ctx, e.pool, totals); err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func followTotals(ctx context.Context, e *env, store *postgres.Store) (stop func
 // applyEvents is the number of events that seedCounters appends.
 const applyEvents = 20_000
 
-func seedCounters(ctx context.Context, store *postgres.Store, round int) (token eventstore.Token, err error) {
+func seedCounters(ctx context.Context, store *pgstore.Store, round int) (token eventstore.Token, err error) {
 	const perStream = 100
 	for n := range applyEvents / perStream {
 		events := make([]eventstore.EventData, perStream)

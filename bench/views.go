@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -22,7 +22,7 @@ type uploaded struct{ Content []byte }
 
 // viewFigures measures a default runner on a row that grows with every event, and on large events.
 func viewFigures(ctx context.Context, e *env) ([]figure, error) {
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func viewFigures(ctx context.Context, e *env) ([]figure, error) {
 	}, nil
 }
 
-func listRatios(ctx context.Context, e *env, store *postgres.Store) (ratios []float64, err error) {
+func listRatios(ctx context.Context, e *env, store *pgstore.Store) (ratios []float64, err error) {
 	event, err := counter.Catalog().Encode(counted{Cents: 1})
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func listRatios(ctx context.Context, e *env, store *postgres.Store) (ratios []fl
 	return ratios, nil
 }
 
-func largeEventHeaps(ctx context.Context, e *env, store *postgres.Store) (heaps []float64, err error) {
+func largeEventHeaps(ctx context.Context, e *env, store *pgstore.Store) (heaps []float64, err error) {
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[uploaded]("file.uploaded"))
 	content := make([]byte, largeSize)
 	_, _ = rand.Read(content) // never fails
@@ -103,7 +103,7 @@ func largeEventHeaps(ctx context.Context, e *env, store *postgres.Store) (heaps 
 
 // buildView times a new view's catch-up, and checks an SQL expression on its only row.
 func buildView[S any](
-	ctx context.Context, e *env, store *postgres.Store, view projection.View[string, S], end eventstore.Token, expression string, want int,
+	ctx context.Context, e *env, store *pgstore.Store, view projection.View[string, S], end eventstore.Token, expression string, want int,
 ) (time.Duration, error) {
 	if err := projection.Install(ctx, e.pool, view); err != nil {
 		return 0, err

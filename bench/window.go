@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/window"
 )
@@ -50,7 +50,7 @@ func windowFigures(ctx context.Context, e *env) ([]figure, error) {
 	if err := fillLog(ctx, e, catalog, logEvents); err != nil {
 		return nil, err
 	}
-	store, err := postgres.New(ctx, e.pool, postgres.Config{})
+	store, err := pgstore.New(ctx, e.pool, pgstore.Config{})
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func windowFigures(ctx context.Context, e *env) ([]figure, error) {
 }
 
 // buildHourly builds p from the first events of the log and checks every row. It returns events per second and the peak heap.
-func buildHourly(ctx context.Context, e *env, store *postgres.Store, p projection.Definition, events int) (rate, heap float64, err error) {
+func buildHourly(ctx context.Context, e *env, store *pgstore.Store, p projection.Definition, events int) (rate, heap float64, err error) {
 	var took time.Duration
 	heap = peakHeap(func() { took, err = timeBuild(ctx, e, store, p, events) })
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/placement"
 )
 
@@ -107,7 +108,7 @@ func (d *database) connect(ctx context.Context) (err error) {
 
 // check opens the store, which checks the schema version, the epoch and that the server is a primary.
 func (d *database) check(ctx context.Context) error {
-	store, err := postgres.New(ctx, d.pool, postgres.Config{
+	store, err := pgstore.New(ctx, d.pool, pgstore.Config{
 		Schema: d.app.Schema, MaxConns: 1, TransactionPooler: d.pooler, SessionPooler: d.app.SessionPooler, Logger: d.app.Logger,
 	})
 	if err != nil {

@@ -10,13 +10,12 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // The console is mounted on the application's own server, and asks for a password.
 func Example() {
-	livetest.Example(func(_ context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(_ context.Context, pool *pgxpool.Pool) error {
 		app, mux, password := daybook.New(pool, daybook.Config{}), http.NewServeMux(), "from a secret store"
 		defer app.Close()
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -99,7 +99,7 @@ func TestProgressBarIncludesEventsThatAreHeldInMemory(t *testing.T) {
 			return n + 1
 		})}}
 	livetest.Check(t, projection.Install(t.Context(), d.pool, view))
-	runner, err := projection.NewRunner(d.pool, livetest.Store(t, d.pool, postgres.Config{}).Log(), projection.Config{BatchSize: 10, Timeout: time.Hour}, view)
+	runner, err := projection.NewRunner(d.pool, livetest.Store(t, d.pool, pgstore.Config{}).Log(), projection.Config{BatchSize: 10, Timeout: time.Hour}, view)
 	livetest.Check(t, err)
 	livetest.Start(t, runner.Run)
 	for _, page := range []string{"projections", parcelsPage} {

@@ -9,13 +9,12 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // A catalog names the events of an aggregate. The App appends them with the metadata of the context.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		type Deposited struct{ Cents int64 }
 		type Deposit struct{ Cents int64 }
 		events := eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))

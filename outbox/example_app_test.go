@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -31,7 +30,7 @@ var (
 
 // The App publishes each event after its commit.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		// The subpackages connect to Kafka, NATS JetStream, RabbitMQ and others. This broker is in memory.
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 		defer broker.Close()

@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
@@ -35,7 +34,7 @@ var Customers = projection.View[string, Orders]{
 
 // A view consumes a topic instead of the log. The topic has only the events that its route selects.
 func ExampleSubscriptionConfig() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil) // in memory
 		defer broker.Close()
 		app := daybook.New(pool, daybook.Config{})

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -119,7 +119,7 @@ func TestAuditOfInlineViewsIgnoresOpenAppends(t *testing.T) {
 	v, changed := scaledSums("sums", byParity, 1), scaledSums("sums", byParity, 2)
 	v.Inline, changed.Inline = true, true
 	w := newFixture(t, v)
-	w.store = livetest.Store(t, w.pool, postgres.Config{Inline: ForStore(v)})
+	w.store = livetest.Store(t, w.pool, pgstore.Config{Inline: ForStore(v)})
 	w.append("a", added{1})
 	tx, err := w.pool.Begin(t.Context())
 	livetest.Check(t, err)

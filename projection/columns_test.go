@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -32,7 +32,7 @@ func putRow[K, S comparable](w *fixture, name string, key K, state S) error {
 	if err := Install(ctx, w.pool, v); err != nil {
 		return err
 	}
-	store := livetest.Store(w.t, w.pool, postgres.Config{Inline: ForStore(v)})
+	store := livetest.Store(w.t, w.pool, pgstore.Config{Inline: ForStore(v)})
 	if _, err := store.Append(ctx, eventstore.To(stream("a"), eventstore.AnyVersion, encode(w.t, added{})...)); err != nil {
 		return err
 	}

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -236,7 +236,7 @@ func TestObjectsOfOtherRolesBlockSwitch(t *testing.T) {
 	admin := ownTally(t).fixture
 	database := pgsql.Quote(queryValue[string](admin, "SELECT current_database()"))
 	pool := livetest.RuntimeRole(t, admin.pool, "", "GRANT CREATE ON DATABASE "+database)
-	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	w := &fixture{t, pool, livetest.Store(t, pool, pgstore.Config{})}
 	d := deployment{fixture: w, owner: w}
 	d.activate(counts("tally"))
 	a := newAnalyst(admin)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -55,7 +54,7 @@ type shop struct {
 
 // withShop runs p with cfg until f returns.
 func withShop(cfg projection.Config, p projection.Definition, f func(ctx context.Context, s shop) error) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{Projections: cfg})
 		app.Project(p)
 		if err := app.Migrate(ctx); err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/versions"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -212,7 +212,7 @@ func TestInlineHandlerTablesRestoreTheSearchPath(t *testing.T) {
 	p.Inline = true
 	w := newFixture(t, p)
 	before := queryValue[string](w, "SHOW search_path")
-	var cfg postgres.Config
+	var cfg pgstore.Config
 	cfg.Inline = livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 		if err := ForStore(p).Apply(ctx, tx, events); err != nil {
 			return err

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -21,7 +21,7 @@ func newInlineFixture(t *testing.T, defs ...Definition) *fixture {
 	if err := Install(t.Context(), pool, defs...); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, pool, postgres.Config{Inline: ForStore(defs...)})
+	store := livetest.Store(t, pool, pgstore.Config{Inline: ForStore(defs...)})
 	return &fixture{t, pool, store}
 }
 
@@ -139,7 +139,7 @@ func TestSetEpochRestoresInlineTrigger(t *testing.T) {
 	w.append("s0", added{1})
 	w.install(v)
 	livetest.Exec(t, w.pool, "DROP TRIGGER queue_inline ON daybook.events")
-	_, err := postgres.SetEpoch(t.Context(), w.pool, "", postgres.EpochKeep)
+	_, err := pgstore.SetEpoch(t.Context(), w.pool, "", pgstore.EpochKeep)
 	livetest.Check(t, err)
 	w.withInline(v).append("s0", added{2})
 	w.wantTally(1)

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/versions"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -414,6 +414,5 @@ func TestInlineRedeployingSwitchesBack(t *testing.T) {
 
 // withInline returns a fixture whose store runs the projections as that of an App does.
 func (w *fixture) withInline(projections ...Definition) *fixture {
-	//lint:ignore SA1019 Inline is deprecated only for applications.
-	return &fixture{w.t, w.pool, livetest.Store(w.t, w.pool, postgres.Config{Inline: ForStore(projections...)})}
+	return &fixture{w.t, w.pool, livetest.Store(w.t, w.pool, pgstore.Config{Inline: ForStore(projections...)})}
 }

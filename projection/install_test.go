@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -124,7 +125,7 @@ func TestNamesThatNeedQuoting(t *testing.T) {
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: schema}); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, pool, postgres.Config{Schema: schema})
+	store := livetest.Store(t, pool, pgstore.Config{Schema: schema})
 	w := &fixture{t, pool, store}
 	type key struct {
 		User  string `db:"user"`

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -61,7 +61,7 @@ func TestLockedStreamDoesNotDelayOthers(t *testing.T) {
 	v := counts("quiet_beside_hot")
 	w := openFixture(t, pgtest.New(t), v)
 	writers := max(testscale.N(64), 16)
-	busy := livetest.Store(t, w.pool, postgres.Config{MaxConns: int32(2*writers + 2)})
+	busy := livetest.Store(t, w.pool, pgstore.Config{MaxConns: int32(2*writers + 2)})
 	w.start(w.runner(Config{}, v))
 	w.append("hot", other{"x"})
 

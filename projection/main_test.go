@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -77,7 +77,7 @@ func stream(id string) eventstore.StreamID { return eventstore.StreamID{Category
 type fixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 }
 
 func newFixture(t testing.TB, defs ...Definition) *fixture {
@@ -88,7 +88,7 @@ func newFixture(t testing.TB, defs ...Definition) *fixture {
 
 func openFixture(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *fixture {
 	t.Helper()
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	w := &fixture{t, pool, store}
 	w.install(defs...)
 	return w

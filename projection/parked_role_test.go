@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -18,7 +18,7 @@ import (
 func (w *fixture) asRuntimeRole(table string) *fixture {
 	w.t.Helper()
 	pool := livetest.RuntimeRole(w.t, w.pool, "", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT ON "+table)
-	store := livetest.Store(w.t, pool, postgres.Config{})
+	store := livetest.Store(w.t, pool, pgstore.Config{})
 	return &fixture{w.t, pool, store}
 }
 

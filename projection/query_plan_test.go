@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -115,4 +115,4 @@ func checkNoSeqScan(t *testing.T, w *fixture, name, sql, settings, values string
 	livetest.Exec(t, tx, "DEALLOCATE p")
 }
 
-var _ Source = (*postgres.Log)(nil)
+var _ Source = (*pgstore.Log)(nil)

@@ -67,7 +67,7 @@ func drillHandler(version int, store *postgres.Store) Projection {
 			}
 			receipt, err := testEvents.Encode(other{})
 			if err == nil {
-				_, err = livetest.InTx(store, tx).Append(ctx, eventstore.To(stream(e.ID.String()), eventstore.AnyVersion, receipt))
+				_, err = livetest.InTx(livetest.Engine(store), tx).Append(ctx, eventstore.To(stream(e.ID.String()), eventstore.AnyVersion, receipt))
 			}
 			return err
 		})}}
@@ -97,7 +97,7 @@ func drillWorker(ctx context.Context, c livetest.Worker) error {
 	for _, digit := range c.Extra {
 		version := int(digit - '0')
 		r, err := NewRunner(pool, c.Store.Log(), Config{Lease: c.Lease, BatchSize: c.BatchSize, probe: reach},
-			drillView(version), drillHandler(version, c.Store))
+			drillView(version), drillHandler(version, c.Store.Public()))
 		if err != nil {
 			return err
 		}
@@ -116,7 +116,7 @@ func TestReadersSeeOnlyCompleteVersions(t *testing.T) {
 	server, pool := livetest.Server(t)
 	d := &drill{fixture: openFixture(t, pool), server: server, ops: admin.New(pool, ""), random: rand.New(rand.NewPCG(seed, 0))}
 	d.faults = d.random.IntN(3)
-	d.install(drillView(1), drillHandler(1, d.store))
+	d.install(drillView(1), drillHandler(1, d.store.Public()))
 	d.exec(drillPoints)
 	for i := range drillKeys * drillHistory {
 		d.append(strconv.Itoa(i%drillKeys), added{})
@@ -135,7 +135,7 @@ func TestReadersSeeOnlyCompleteVersions(t *testing.T) {
 	d.readGo(ctx, 1)
 
 	d.rebuild("1", 1)
-	d.install(drillView(2), drillHandler(2, d.store))
+	d.install(drillView(2), drillHandler(2, d.store.Public()))
 	d.readGo(ctx, 2)
 	for round := range testscale.N(5) {
 		if round > 0 {
@@ -278,7 +278,7 @@ func (d *drill) write(ctx context.Context) {
 		}
 		d.lastWrite.Store(&result)
 		if n%40 == 0 {
-			return waiter.WaitFor(ctx, result.Token, drillHandler(1, d.store))
+			return waiter.WaitFor(ctx, result.Token, drillHandler(1, d.store.Public()))
 		}
 		return nil
 	})
@@ -342,7 +342,7 @@ func (d *drill) readGo(ctx context.Context, version int) {
 	})
 	waiter := NewWaiter(d.pool, WaiterConfig{})
 	d.readOwnWrites(ctx, name+" with a handler token", func(key string, token eventstore.Token) (events int64, err error) {
-		if err = waiter.WaitFor(ctx, token, drillHandler(version, d.store)); err == nil {
+		if err = waiter.WaitFor(ctx, token, drillHandler(version, d.store.Public())); err == nil {
 			err = d.pool.QueryRow(ctx, "SELECT events FROM readmodels.drill_handler WHERE key = $1", key).Scan(&events)
 		}
 		return events, err
@@ -366,7 +366,7 @@ func (d *drill) readOwnWrites(ctx context.Context, name string, read func(key st
 func (d *drill) checkFinal(version int) {
 	head, err := d.store.HeadToken(d.t.Context())
 	livetest.Check(d.t, err)
-	d.wait(head, drillView(version), drillHandler(version, d.store))
+	d.wait(head, drillView(version), drillHandler(version, d.store.Public()))
 	want := livetest.QueryColumn[int64](d.t, d.pool, "SELECT count(*) FROM daybook.events WHERE type = 'test.added' GROUP BY stream_id ORDER BY stream_id")
 	for _, name := range drillNames {
 		rows, err := d.selectRows(d.t.Context(), name)

@@ -11,16 +11,16 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/projection/versions"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
 // uncleanedOutbox keeps the messages that a later version replays.
-type uncleanedOutbox struct{ *postgres.Outbox }
+type uncleanedOutbox struct{ *pgstore.Outbox }
 
 func (uncleanedOutbox) Clean(context.Context, time.Duration) (eventstore.CleanReport, error) {
 	return eventstore.CleanReport{}, nil

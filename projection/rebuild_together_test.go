@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -82,7 +82,7 @@ func TestViewsAreRebuiltTogetherAndIndexedWithoutDDLRights(t *testing.T) {
 	const indexIDs = `SELECT indexrelid::bigint FROM pg_index WHERE indrelid::regclass::text LIKE 'readmodels.%\_v2' AND NOT indisunique`
 	installed := livetest.QueryColumn[int64](t, w.pool, indexIDs)
 	role := livetest.RuntimeRole(t, w.pool, "daybook", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
-	worker := &fixture{t, role, livetest.Store(t, role, postgres.Config{})}
+	worker := &fixture{t, role, livetest.Store(t, role, pgstore.Config{})}
 	if _, err := role.Exec(t.Context(), "CREATE INDEX ON readmodels.single_v2 (rank)"); err == nil {
 		t.Fatal("the workers' role may create indexes")
 	}

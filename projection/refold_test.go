@@ -8,9 +8,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -28,7 +28,7 @@ func TestALargeTenantIsRebuiltInBoundedParts(t *testing.T) {
 	_, err := tenantsql.Enable(t.Context(), pool, "daybook")
 	livetest.Check(t, err)
 	livetest.Check(t, tenantsql.Table{DB: pool, Schema: "daybook"}.Add(t.Context(), "acme"))
-	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{Inline: ForStore(v)})}
+	w := &fixture{t, pool, livetest.Store(t, pool, pgstore.Config{Inline: ForStore(v)})}
 	w.install(v)
 	for from := 0; from < keys; from += 250 {
 		var events []any

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -59,7 +59,7 @@ func restore(t *testing.T, from *pgxpool.Pool, dumpFlags ...string) *pgxpool.Poo
 	}
 	to := pgtest.Empty(t, pgtest.WithPoolConfig(func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["timezone"] = "Asia/Tokyo" }))
 	run(run(nil, "pg_dump", append(dumpFlags, "-Fc", "-Z0", pgtest.URL(from))...), "pg_restore", "-1", "-d", pgtest.URL(to))
-	_, err = postgres.SetEpoch(t.Context(), to, "", postgres.EpochKeep)
+	_, err = pgstore.SetEpoch(t.Context(), to, "", pgstore.EpochKeep)
 	livetest.Check(t, err)
 	return to
 }

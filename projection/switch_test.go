@@ -10,9 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -59,7 +59,7 @@ func deployTally(t *testing.T, first Definition) deployment {
 	t.Parallel()
 	owner := newFixture(t, first)
 	pool := livetest.RuntimeRole(t, owner.pool, "", tallyGrants(first)...)
-	d := deployment{fixture: &fixture{t, pool, livetest.Store(t, pool, postgres.Config{})}, owner: owner}
+	d := deployment{fixture: &fixture{t, pool, livetest.Store(t, pool, pgstore.Config{})}, owner: owner}
 	d.append("a", added{1}, added{2})
 	token := d.append("b", added{7})
 	d.stop = d.run(first)

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -49,7 +49,7 @@ func openTopicFixture(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *top
 
 func openRoutedFixture(t testing.TB, pool *pgxpool.Pool, routes []eventstore.Route, defs ...Definition) *topicFixture {
 	t.Helper()
-	store := livetest.Store(t, pool, postgres.Config{Routes: routes})
+	store := livetest.Store(t, pool, pgstore.Config{Routes: routes})
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	t.Cleanup(func() { _ = channel.Close() }) // Close cannot fail
 	w := &topicFixture{&fixture{t, pool, store}, channel}

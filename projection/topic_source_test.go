@@ -103,7 +103,6 @@ func TestSubscriptionCarries(t *testing.T) {
 	w := newTopicFixture(t)
 	whole := w.subscription(w.channel, delivery.SubscriptionConfig{CatchUp: w.store.Log()})
 	part := w.subscription(w.channel, delivery.SubscriptionConfig{})
-	//lint:ignore SA1019 Carries is deprecated only for applications.
 	if got := fmt.Sprintf("%q %q", whole.Carries(), part.Carries()); got != `"" "topic all"` {
 		t.Errorf("Carries returned %s, want the whole log and then the topic", got)
 	}

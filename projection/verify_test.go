@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -145,7 +145,7 @@ func TestVerifyAndRepairUnderLoad(t *testing.T) {
 			v.Inline, v.Segments = segments == 0, segments
 			w := newFixture(t, v)
 			if v.Inline {
-				var cfg postgres.Config
+				var cfg pgstore.Config
 				cfg.Inline = ForStore(v)
 				w.store = livetest.Store(t, w.pool, cfg)
 			} else {

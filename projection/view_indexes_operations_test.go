@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -49,7 +49,7 @@ func (w indexFixture) inCopy(pool *pgxpool.Pool) indexFixture {
 	cfg.ConnConfig.Database = pool.Config().ConnConfig.Database
 	role := livetest.Connect(t, cfg)
 	w.fixture = openFixture(t, pool)
-	w.worker = &fixture{t, role, livetest.Store(t, role, postgres.Config{})}
+	w.worker = &fixture{t, role, livetest.Store(t, role, pgstore.Config{})}
 	if got := w.indexesOf("titles_v2"); len(got) > 0 {
 		t.Fatalf("the dump has the indexes %q", got)
 	}

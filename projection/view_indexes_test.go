@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/versions"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -67,7 +67,7 @@ func newIndexFixture(t *testing.T, pool *pgxpool.Pool) indexFixture {
 	livetest.Check(t, w.runner(Config{}, titles(1, 0)).CatchUp(t.Context(), head))
 	w.install(titles(2, 0))
 	role := livetest.RuntimeRole(t, pool, "daybook", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
-	w.worker = &fixture{t, role, livetest.Store(t, role, postgres.Config{})}
+	w.worker = &fixture{t, role, livetest.Store(t, role, pgstore.Config{})}
 	w.indexes = w.indexesOf("titles_v1")
 	return w
 }

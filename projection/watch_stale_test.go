@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/watch"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -102,7 +102,7 @@ func TestOnlyALastingStallIsStale(t *testing.T) {
 	v.Name, v.Inline = "inline", true
 	w = newFixture(t, v)
 	s = &watchSource{view: v, pool: w.pool, version: 1}
-	hooked := &fixture{t, w.pool, livetest.Store(t, w.pool, postgres.Config{Inline: ForStore(v)})}
+	hooked := &fixture{t, w.pool, livetest.Store(t, w.pool, pgstore.Config{Inline: ForStore(v)})}
 	hooked.append("a", added{1})
 	check("a current inline view", time.Hour, false)
 	w.exec("SELECT daybook.track_inline(); UPDATE daybook.projection_versions SET tracked = true") // as during a deployment

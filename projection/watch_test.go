@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -129,7 +130,7 @@ func TestWatchOfInlineViewShowsOnlyCommits(t *testing.T) {
 	v.Inline, v.Schema, v.StoreSchema = true, "other_models", "other_store"
 	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: v.StoreSchema}))
 	livetest.Check(t, Install(t.Context(), pool, v))
-	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{Schema: v.StoreSchema, Inline: ForStore(v)})}
+	w := &fixture{t, pool, livetest.Store(t, pool, pgstore.Config{Schema: v.StoreSchema, Inline: ForStore(v)})}
 	w.append("a", added{1})
 	a := startWatch(t, pool, v, "a")
 	a.want(tallyRow{1})

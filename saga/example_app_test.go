@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -62,7 +61,7 @@ var Checkout = saga.Define(saga.Process[State]{
 
 // The App starts an instance for each placed order. The instance pays for the order, and then ships it.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{})
 		defer app.Close()
 		orders := daybook.Aggregate(app, aggregate.Define("order", Purchase.Evolve, OrderEvents))

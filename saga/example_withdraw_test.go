@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -50,7 +49,7 @@ var welcome = saga.Define(saga.Process[Membership]{
 // After version 2 was installed and rolled back, an operator withdraws it so that processes with version 1 can
 // continue.
 func Example_withdraw() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		next := saga.Define(saga.Process[Membership]{
 			Name: "welcome", Version: 2, Events: memberEvents, Start: saga.StartOn(joined),
 			Steps: []saga.Step[Membership]{{Name: "print-card", Do: saga.Send(Membership.print), Pivot: true}},

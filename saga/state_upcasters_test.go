@@ -12,10 +12,10 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -60,7 +60,7 @@ func refundFlow[S interface{ due() int }](events *eventstore.Catalog, start S, s
 type fineFixture struct {
 	*testing.T
 	pool    *pgxpool.Pool
-	store   *postgres.Store
+	store   *pgstore.Store
 	manager *sagamanager.Manager
 	stop    func()
 }
@@ -68,7 +68,7 @@ type fineFixture struct {
 func newFineFixture(t *testing.T, d saga.Definition) *fineFixture {
 	t.Parallel()
 	pool := pgtest.New(t)
-	o := &fineFixture{T: t, pool: pool, store: livetest.Store(t, pool, postgres.Config{}), stop: func() {}}
+	o := &fineFixture{T: t, pool: pool, store: livetest.Store(t, pool, pgstore.Config{}), stop: func() {}}
 	o.deploy(d)
 	return o
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -34,7 +34,7 @@ const (
 type tortureFixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 	logs  livetest.LogBuffer
 	env   []string // environment of the worker processes
 
@@ -57,7 +57,7 @@ type workerProcess struct {
 func newTortureFixture(t testing.TB) *tortureFixture {
 	t.Helper()
 	w := &tortureFixture{t: t, pool: pgtest.New(t), rand: rand.New(rand.NewPCG(1, 2))}
-	store := livetest.Store(t, w.pool, postgres.Config{})
+	store := livetest.Store(t, w.pool, pgstore.Config{})
 	w.store = store
 	if err := sagamanager.Install(t.Context(), w.pool, orderSaga); err != nil {
 		t.Fatal(err)

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -61,12 +61,12 @@ func (w worker) run(ctx context.Context) error {
 		return err
 	}
 	defer pool.Close()
-	store, err := postgres.New(ctx, pool, postgres.Config{})
+	store, err := pgstore.New(ctx, pool, pgstore.Config{})
 	if err != nil {
 		return err
 	}
 	defer store.Close()
-	b := ordersBus(store, w.forgetful, afterExecution(w.reached))
+	b := ordersBus(store.Public(), w.forgetful, afterExecution(w.reached))
 	sender := sagamanager.Sender(dispatch.ForSagas(b, store.Outbox()))
 	if w.sender != nil {
 		sender = w.sender(sender)

@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -30,7 +29,7 @@ var (
 
 // The App saves the state of an account after every 100 events. A load replays only the later events.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{})
 		defer app.Close()
 		accounts := daybook.Aggregate(app, AccountType, app.Snapshots(snapshot.Every(100)))

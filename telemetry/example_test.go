@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/telemetry"
 )
@@ -32,7 +31,7 @@ var (
 
 // The App records a span for each command. With the zero Config, it uses the global providers of OpenTelemetry.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		spans := tracetest.NewSpanRecorder() // a real program sets up an exporter
 		provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))
 

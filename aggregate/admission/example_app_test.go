@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -31,7 +30,7 @@ var (
 
 // Every command of the App passes the gate. Under overload, Send returns an OverloadedError, to critical commands last.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		gate, err := admission.New(admission.Config{})
 		if err != nil {
 			return err

@@ -9,13 +9,12 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // An App owns a bus. The application adds middleware to it, and passes options to Send.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{Middleware: []bus.Middleware{bus.Log(slog.New(slog.DiscardHandler))}})
 		defer app.Close()
 		daybook.Command(app, "account.deposit", daybook.Aggregate(app, AccountType), Deposit.Decide)

@@ -6,14 +6,12 @@ import (
 	"fmt"
 
 	"github.com/google/uuid"
-
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -82,7 +80,7 @@ var (
 
 // withAccounts calls f with the bus of an App that has handlers for Deposit, Withdraw and Freeze.
 func withAccounts(middleware []bus.Middleware, f func(ctx context.Context, b *bus.Bus)) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{Middleware: middleware})
 		defer app.Close()
 		accounts := daybook.Aggregate(app, AccountType)
@@ -234,7 +232,7 @@ func ExampleTo() {
 // one refund.
 func ExampleUndoes() {
 	type Refund struct{ Cents int64 }
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{})
 		defer app.Close()
 		daybook.Handle(app, "payment.refund", func(ctx context.Context, _ string, _ Refund) (bus.Reply, error) {

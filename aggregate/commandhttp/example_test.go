@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -53,7 +52,7 @@ var (
 // This example declares a problem type for a refusal. The client sends its first request twice, as it would after losing
 // the response.
 func Example_problems() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{})
 		defer app.Close()
 		seats := daybook.Aggregate(app, seatType)

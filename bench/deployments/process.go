@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/bench/child"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -94,7 +94,7 @@ func (o order) carryOut(ctx context.Context) (u usage, _ error) {
 	}
 	defer pool.Close()
 	if o.KeepEpoch {
-		_, err := postgres.SetEpoch(ctx, pool, "daybook", postgres.EpochKeep)
+		_, err := pgstore.SetEpoch(ctx, pool, "daybook", pgstore.EpochKeep)
 		return u, err
 	}
 	began := time.Now()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -75,7 +76,7 @@ func (h history) fill(ctx context.Context) error {
 // rebuild times the installation, the replay and the switch of a new version of the view.
 func (h history) rebuild(ctx context.Context, version int) (r rebuilt, _ error) {
 	quiet := slog.New(slog.DiscardHandler)
-	store, err := postgres.New(ctx, h.pool, postgres.Config{Logger: quiet})
+	store, err := pgstore.New(ctx, h.pool, pgstore.Config{Logger: quiet})
 	if err != nil {
 		return r, err
 	}

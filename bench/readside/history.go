@@ -19,8 +19,8 @@ import (
 	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/bench/memory"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -145,7 +145,7 @@ func (a *archive) exportAll(ctx context.Context) (float64, error) {
 
 // exportAsCLI runs the code of `daybook export FILE`, and returns events per second.
 func (a *archive) exportAsCLI(ctx context.Context) (float64, error) {
-	store, err := postgres.New(ctx, a.pool, postgres.Config{MaxConns: 2, Logger: slog.New(slog.DiscardHandler)})
+	store, err := pgstore.New(ctx, a.pool, pgstore.Config{MaxConns: 2, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return 0, err
 	}

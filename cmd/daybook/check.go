@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const maxDefects = 100
@@ -48,7 +49,7 @@ program can raise too, counts only with --fail-on suspicion.`,
 			case failOn != "" && !onlyFindings:
 				return errors.New("--fail-on applies to findings: add --findings")
 			}
-			return s.withStore(cmd.Context(), func(pool *pgxpool.Pool, store *postgres.Store) error {
+			return s.withStore(cmd.Context(), func(pool *pgxpool.Pool, store *pgstore.Store) error {
 				if onlyFindings {
 					return s.checkFindings(cmd.Context(), pool, failOn == onSuspicion)
 				}
@@ -62,7 +63,7 @@ program can raise too, counts only with --fail-on suspicion.`,
 	return cmd
 }
 
-func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *pgstore.Store) error {
 	found, err := store.Check(ctx, maxDefects)
 	defects := make([]defect, len(found))
 	for i, d := range found {

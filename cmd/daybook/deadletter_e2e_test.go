@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -77,7 +77,7 @@ func runWorker(ctx context.Context, c livetest.Worker) error {
 // shop is a store whose orders projection runs in a child process.
 type shop struct {
 	*deadLetterFixture
-	store  *postgres.Store
+	store  *pgstore.Store
 	worker *livetest.Process
 }
 
@@ -86,7 +86,7 @@ func newShop(t *testing.T) *shop {
 	if err := projection.Install(t.Context(), pool, ordersProjection()); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	s := &shop{deadLetterFixture: &deadLetterFixture{t: t, pool: pool, url: pgtest.URL(pool)}, store: store}
 	t.Cleanup(s.kill)
 	return s

@@ -14,8 +14,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/development"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -153,7 +153,7 @@ func TestRestoredDumpIsNotMarked(t *testing.T) {
 			t.Fatalf("%s: %v\n%s", argv[0], err, out)
 		}
 	}
-	if version, err := postgres.SchemaVersion(t.Context(), restored, ""); version == 0 || isDevelopment(t, restored) {
+	if version, err := pgstore.SchemaVersion(t.Context(), restored, ""); version == 0 || isDevelopment(t, restored) {
 		t.Errorf("the copy has schema version %d (error %v), want a store that is not for development", version, err)
 	}
 }

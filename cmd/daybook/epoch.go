@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/mirror"
 	"github.com/daybook-go/daybook/internal/store/losses"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 func epochCommand(s *settings) *cobra.Command {
@@ -44,7 +45,7 @@ data was copied and nothing was written to the old database since. It cannot be
 undone.`,
 			Example: examples(`epoch keep --database postgres://localhost/shop`),
 			Args:    cobra.NoArgs,
-			RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), postgres.EpochKeep) },
+			RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), pgstore.EpochKeep) },
 		},
 		epochNewCommand(s),
 		&cobra.Command{
@@ -80,13 +81,13 @@ serve nothing until their workers have repeated those erasures.`,
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
 		return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
-			if _, err := postgres.ReadEpoch(ctx, pool, s.schema); err != nil {
+			if _, err := pgstore.ReadEpoch(ctx, pool, s.schema); err != nil {
 				return err
 			} else if none == (list != "") {
 				return errors.New("a restore brings erased people and deleted streams back: " +
 					"give either --erasures FILE with your latest `daybook erasure export`, or --no-erasures if nothing was erased or deleted since the backup")
 			} else if none {
-				return s.applyEpoch(ctx, pool, postgres.EpochNew)
+				return s.applyEpoch(ctx, pool, pgstore.EpochNew)
 			}
 			// The list comes first, so that the store cannot open without it. A tenant that is moving needs the open store.
 			added, err := s.importList(ctx, erasure.New(pool, s.schema), list)
@@ -94,7 +95,7 @@ serve nothing until their workers have repeated those erasures.`,
 				return fmt.Errorf("the epoch is unchanged: %w", err)
 			}
 			printf(s.errOut, s.hint("%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n"), pluralize(added, "erasure"))
-			return errors.Join(s.applyEpoch(ctx, pool, postgres.EpochNew), err)
+			return errors.Join(s.applyEpoch(ctx, pool, pgstore.EpochNew), err)
 		})
 	}
 	cmd.Flags().StringVar(&list, "erasures", "", "first import this `FILE` of \"erasure export\"; - is standard input")
@@ -124,22 +125,22 @@ func (s *settings) acceptLoss(ctx context.Context, name string) error {
 	})
 }
 
-func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) error {
+func (s *settings) runEpoch(ctx context.Context, action pgstore.EpochAction) error {
 	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error { return s.applyEpoch(ctx, pool, action) })
 }
 
 // applyEpoch applies action, unless it is 0, and prints the epoch.
-func (s *settings) applyEpoch(ctx context.Context, pool *pgxpool.Pool, action postgres.EpochAction) (err error) {
+func (s *settings) applyEpoch(ctx context.Context, pool *pgxpool.Pool, action pgstore.EpochAction) (err error) {
 	var info postgres.EpochInfo
 	if action == 0 {
-		info, err = postgres.ReadEpoch(ctx, pool, s.schema)
+		info, err = pgstore.ReadEpoch(ctx, pool, s.schema)
 	} else {
-		info, err = postgres.SetEpoch(ctx, pool, s.schema, action)
+		info, err = pgstore.SetEpoch(ctx, pool, s.schema, action)
 	}
 	if err != nil {
 		return err
 	}
-	if action == postgres.EpochNew {
+	if action == pgstore.EpochNew {
 		s.suspectLoss(ctx, pool)
 		s.remindOfMirrors(ctx, pool)
 	}

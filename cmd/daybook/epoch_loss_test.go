@@ -6,7 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
@@ -20,7 +20,7 @@ func TestSeenLossWarnsUntilItIsAccepted(t *testing.T) {
 	t.Parallel()
 	ctx, pool := t.Context(), pgtest.New(t)
 	db := " --database '" + pgtest.URL(pool) + "'"
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	placed, err := apptest.Events.Encode(apptest.Placed{})
 	livetest.Check(t, err)
 	for _, id := range []string{"1", "2"} {

@@ -24,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	projectionadmin "github.com/daybook-go/daybook/projection/admin"
@@ -164,7 +165,7 @@ func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err err
 }
 
 // withStore runs f with an open store and its pool.
-func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgres.Store) error) error {
+func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *pgstore.Store) error) error {
 	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 		store, err := s.openStore(ctx, pool)
 		if err != nil {
@@ -175,8 +176,8 @@ func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgre
 	})
 }
 
-func (s *settings) openStore(ctx context.Context, pool *pgxpool.Pool) (*postgres.Store, error) {
-	return postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler})
+func (s *settings) openStore(ctx context.Context, pool *pgxpool.Pool) (*pgstore.Store, error) {
+	return pgstore.New(ctx, pool, pgstore.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler})
 }
 
 // addRemedy adds the remedy to an error about a missing table.

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -64,7 +65,7 @@ func TestMigrateReportsDatabaseAndResult(t *testing.T) {
 func TestEpochNewChangesTheEpoch(t *testing.T) {
 	pool := pgtest.New(t)
 	url := pgtest.URL(pool)
-	before, err := postgres.ReadEpoch(t.Context(), pool, "")
+	before, err := pgstore.ReadEpoch(t.Context(), pool, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +137,7 @@ func TestStatusNamesOpenAppend(t *testing.T) {
 	ctx := context.Background()
 	pool := pgtest.New(t)
 	url := pool.Config().ConnString()
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	event := eventstore.EventData{Type: "account.opened", Data: []byte("x")}
 	if _, err := store.Append(ctx, eventstore.To(eventstore.NewStreamID("account", "1"), eventstore.NoStream, event)); err != nil {
 		t.Fatal(err)
@@ -221,7 +222,7 @@ func TestEpochConfirmsMovedStore(t *testing.T) {
 	if _, err := run(t, "status", "--database", url); err == nil || !strings.Contains(err.Error(), "epoch new") {
 		t.Errorf("status of a moved store: %v, want the remedy", err)
 	}
-	before, err := postgres.ReadEpoch(ctx, pool, "")
+	before, err := pgstore.ReadEpoch(ctx, pool, "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // indexFlags are the optional indexes that migrate builds.
@@ -77,18 +78,18 @@ one.`,
 }
 
 func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres.MigrateConfig, timeout time.Duration, index indexFlags) error {
-	before, err := postgres.SchemaVersion(ctx, pool, s.schema)
+	before, err := pgstore.SchemaVersion(ctx, pool, s.schema)
 	if err != nil {
 		return err
 	}
 	if err := migrateWithin(ctx, pool, cfg, timeout); err != nil {
 		return err
 	}
-	after, err := postgres.SchemaVersion(ctx, pool, s.schema)
+	after, err := pgstore.SchemaVersion(ctx, pool, s.schema)
 	if err != nil {
 		return err
 	}
-	info, err := postgres.ReadEpoch(ctx, pool, s.schema)
+	info, err := pgstore.ReadEpoch(ctx, pool, s.schema)
 	if err != nil {
 		return err
 	}

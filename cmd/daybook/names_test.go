@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -21,7 +21,7 @@ func TestUnknownNamesFailWithTheNearestNames(t *testing.T) {
 	f.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('quiet', 1, 'inbox'), ('saga-checkout', 1, 'saga')`)
 	f.exec(`INSERT INTO daybook.outbox_topics VALUES ('billing', 0)`)
 	f.exec(`UPDATE daybook.letters SET fingerprint = 'abcdef'`)
-	_, err := livetest.Store(t, f.pool, postgres.Config{}).Append(t.Context(),
+	_, err := livetest.Store(t, f.pool, pgstore.Config{}).Append(t.Context(),
 		eventstore.To(eventstore.NewStreamID("order", "812"), eventstore.NoStream, eventstore.EventData{Type: "order.noted", Data: []byte("{}")}))
 	livetest.Check(t, err)
 	plan := strings.TrimSuffix(strings.Fields(f.run("redrive", f.ids[0].String()))[1], ":")

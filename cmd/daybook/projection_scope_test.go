@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -104,7 +105,7 @@ func TestStreamsAndKeysOfATenant(t *testing.T) {
 			livetest.Check(t, err)
 		}
 	})
-	w := tillFixture{t, s.pool, livetest.Store(t, s.pool, postgres.Config{})}
+	w := tillFixture{t, s.pool, livetest.Store(t, s.pool, pgstore.Config{})}
 	w.run("stream delete till-a --tenant acne --reason=r --yes", exitRefused, `no tenant "acne"`)
 	w.run("stream delete till-beta/a --tenant acme --reason=r --yes", exitRefused, "no stream")
 	w.run("stream delete till-a --tenant acme --reason=r --yes", 0, `"till-acme/a" is deleted (1 event)`)

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -28,12 +28,12 @@ var creditEvents = eventstore.NewCatalog(eventstore.TypeOf[credited]("till.credi
 type tillFixture struct {
 	t     *testing.T
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 }
 
 func newTillFixture(t *testing.T) tillFixture {
 	pool := pgtest.New(t)
-	w := tillFixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	w := tillFixture{t, pool, livetest.Store(t, pool, pgstore.Config{})}
 	for range 20 {
 		event, err := creditEvents.Encode(credited{1})
 		livetest.Check(t, err)

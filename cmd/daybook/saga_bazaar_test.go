@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -124,7 +124,7 @@ func bazaarSaga(m *market) saga.Definition {
 // newBazaar returns a market whose only saga is "bazaar".
 func newBazaar(t *testing.T) *market {
 	m := &market{t: t, pool: pgtest.New(t)}
-	m.store = livetest.Store(t, m.pool, postgres.Config{})
+	m.store = livetest.Store(t, m.pool, pgstore.Config{})
 	m.app = daybook.New(m.pool, daybook.Config{Logger: slog.New(slog.DiscardHandler), Sagas: saga.Config{Poll: 10 * time.Millisecond}})
 	t.Cleanup(m.app.Close)
 	m.app.Sagas(bazaarSaga(m))

@@ -10,9 +10,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -85,13 +85,13 @@ func deliveriesVersion(version int) saga.Definition {
 // parcelFixture is a store with the delivery saga. Its manager and dispatcher can run in this process.
 type parcelFixture struct {
 	*sagaFixture
-	store *postgres.Store
+	store *pgstore.Store
 }
 
 func newParcelFixture(t *testing.T) *parcelFixture {
 	t.Helper()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	if err := sagamanager.Install(t.Context(), pool, deliveries()); err != nil {
 		t.Fatal(err)
 	}

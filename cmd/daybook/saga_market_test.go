@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -148,14 +148,14 @@ func rentalSaga() saga.Definition {
 type market struct {
 	t        *testing.T
 	pool     *pgxpool.Pool
-	store    *postgres.Store
+	store    *pgstore.Store
 	app      *daybook.App
 	repaired atomic.Bool
 }
 
 func newMarket(t *testing.T) *market {
 	m := &market{t: t, pool: pgtest.New(t)}
-	m.store = livetest.Store(t, m.pool, postgres.Config{})
+	m.store = livetest.Store(t, m.pool, pgstore.Config{})
 	m.start()
 	return m
 }

@@ -15,9 +15,9 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -92,7 +92,7 @@ func (b *faults) definitions() []saga.Definition {
 }
 
 // bus returns a bus whose handler fails as the mode says, such as "refused:ship" or "failed:pay".
-func (b *faults) bus(store *postgres.Store) *bus.Bus {
+func (b *faults) bus(store *pgstore.Store) *bus.Bus {
 	commandBus := bus.New(bus.Config{}, bus.Idempotent(store))
 	bus.Handle(commandBus, bus.TypeOf[doErrand]("errand.do", bus.WithoutKey(), bus.CallsOut()), func(ctx context.Context, c doErrand) (bus.Reply, error) {
 		how, step, _ := strings.Cut(c.Mode, ":")
@@ -112,7 +112,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	d := &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: pgtest.URL(pool)}, store: store}
 	b := &faults{}
 	b.Store(true)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/placement"
 )
 
@@ -51,11 +51,11 @@ func (r *statusReport) identify(ctx context.Context, s *settings, pool *pgxpool.
 	if err := placement.Expect(ctx, pool, s.schema, s.shard); err != nil {
 		return s.addRemedy(err)
 	}
-	r.SchemaVersion, err = postgres.SchemaVersion(ctx, pool, s.schema)
+	r.SchemaVersion, err = pgstore.SchemaVersion(ctx, pool, s.schema)
 	if err != nil {
 		return err
 	}
-	r.epoch, err = postgres.ReadEpoch(ctx, pool, s.schema)
+	r.epoch, err = pgstore.ReadEpoch(ctx, pool, s.schema)
 	if err != nil {
 		return err
 	}

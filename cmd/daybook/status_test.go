@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -79,7 +79,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 	if err := projection.Install(ctx, pool, followed, inline); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, pool, postgres.Config{Inline: projection.ForStore(inline)})
+	store := livetest.Store(t, pool, pgstore.Config{Inline: projection.ForStore(inline)})
 	var tokens []eventstore.Token
 	for i := range 10 {
 		event, err := accountEvents.Encode(opened{int64(i)})

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -38,7 +38,7 @@ func TestStatusKnowsWhenAnIdleWorkerShutDown(t *testing.T) {
 	if err := projection.Install(t.Context(), f.pool, view); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, f.pool, postgres.Config{})
+	store := livetest.Store(t, f.pool, pgstore.Config{})
 	runner, err := projection.NewRunner(f.pool, store.Log(), projection.Config{}, view)
 	if err != nil {
 		t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -19,7 +19,7 @@ const twoOrders = `{"stream":"order-1","type":"placed","data":{"note":"first-mar
 func (s transferStore) wantDeleted(id string) {
 	s.t.Helper()
 	var got error
-	for _, got = range livetest.Store(s.t, s.pool, postgres.Config{}).ReadStream(s.t.Context(), eventstore.NewStreamID("order", id), eventstore.Range{}) {
+	for _, got = range livetest.Store(s.t, s.pool, pgstore.Config{}).ReadStream(s.t.Context(), eventstore.NewStreamID("order", id), eventstore.Range{}) {
 	}
 	if !errors.Is(got, eventstore.ErrStreamDeleted) {
 		s.t.Errorf("read order-%s: got %v", id, got)

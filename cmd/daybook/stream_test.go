@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -25,7 +25,7 @@ func storeWithEvents(t *testing.T, id, text string) string {
 	e := eventstore.EventData{Type: "order.noted", ContentType: "application/msgpack", Data: data, Metadata: eventstore.Metadata{
 		CorrelationID: "request", Actor: text, Headers: map[string]string{"note": text},
 	}}
-	_, err = livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", id), eventstore.NoStream, e, e, e))
+	_, err = livetest.Store(t, pool, pgstore.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", id), eventstore.NoStream, e, e, e))
 	livetest.Check(t, err)
 	return "--database=" + pgtest.URL(pool)
 }
@@ -71,7 +71,7 @@ func TestStreamCommandsShowClosingAndPeriod(t *testing.T) {
 	pool, e := pgtest.New(t), eventstore.EventData{Type: "order.noted"}
 	write := eventstore.To(eventstore.NewStreamID("order", "1"), eventstore.NoStream, e, e, e)
 	write.Closes, write.PeriodStart = true, 2
-	_, err := livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), write)
+	_, err := livetest.Store(t, pool, pgstore.Config{}).Append(t.Context(), write)
 	livetest.Check(t, err)
 	const state = "closed, period starts at version 2"
 	for args, want := range map[string]string{"list": state, "show order-1": state, "list -o json": `"period_start": 2`} {
@@ -87,7 +87,7 @@ func TestTextOutputMarksSchemaVersionsAboveOne(t *testing.T) {
 	old := eventstore.EventData{Type: "order.paid", Data: []byte("{}"), Metadata: eventstore.Metadata{CorrelationID: "request"}}
 	current := old
 	current.SchemaVersion = 2
-	_, err := livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", "1"), eventstore.NoStream, old, current))
+	_, err := livetest.Store(t, pool, pgstore.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", "1"), eventstore.NoStream, old, current))
 	livetest.Check(t, err)
 	for _, args := range []string{"stream show order-1", "tail --follow=false --after 0", "trace request"} {
 		out, err := run(t, append(strings.Fields(args), "--database="+pgtest.URL(pool))...)

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -19,7 +19,7 @@ func TestTagsFromInstallationToRemoval(t *testing.T) {
 	t.Parallel()
 	type issued struct{ Number string }
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	want := func(code int, line string, texts ...string) {
 		t.Helper()
 		out, err := run(t, append(shellWords(line), "--database", pgtest.URL(pool))...)

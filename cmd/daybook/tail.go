@@ -8,9 +8,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 func tailCommand(s *settings) *cobra.Command {
@@ -51,7 +51,7 @@ and keeps waiting; it fails only if the name is still unknown when you press Ctr
 			if query.Follow { // the first event with such a name may be the one to wait for
 				s.required = nil
 			}
-			return s.withStore(ctx, func(pool *pgxpool.Pool, store *postgres.Store) error {
+			return s.withStore(ctx, func(pool *pgxpool.Pool, store *pgstore.Store) error {
 				var unknown error
 				if query.Follow {
 					if unknown = s.checkNames(ctx, pool, names, nil); unknown != nil {

@@ -7,15 +7,15 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // traffic returns a function that appends an event to each of the given streams.
 func (s transferStore) traffic() func(names ...string) {
-	store := livetest.Store(s.t, s.pool, postgres.Config{})
+	store := livetest.Store(s.t, s.pool, pgstore.Config{})
 	return func(names ...string) {
 		for _, name := range names {
 			stream, err := eventstore.ParseStreamID(name)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -124,9 +125,9 @@ func TestImportRepeatsNoEffectInHooks(t *testing.T) {
 		}
 		return outbox.Enqueue(ctx, tx, mails...)
 	}
-	store := livetest.Store(t, s.pool, postgres.Config{Inline: livetest.InlineFunc(hook)})
-	old := livetest.Store(t, source.pool, postgres.Config{})
-	_, err := store.Import(ctx, old.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{})
+	store := livetest.Store(t, s.pool, pgstore.Config{Inline: livetest.InlineFunc(hook)})
+	old := livetest.Store(t, source.pool, pgstore.Config{})
+	_, err := store.Import(ctx, old.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), pgstore.ImportConfig{})
 	livetest.Check(t, err)
 
 	// A client that repeats its append after the import still gets a duplicate.
@@ -152,7 +153,7 @@ func TestImportRepeatsNoEffectInHooks(t *testing.T) {
 				return
 			}
 		}
-	}, postgres.ImportConfig{RunEffects: true})
+	}, pgstore.ImportConfig{RunEffects: true})
 	livetest.Check(t, err)
 	s.wantColumn(`SELECT id || ' ' || replaying FROM public.seen ORDER BY 1`, "a true", "b false", "c true", "live false", "old true")
 	s.wantColumn(`SELECT topic || ' ' || key FROM daybook.outbox ORDER BY 1`, "hook b", "hook live", "inline b", "inline live")

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -26,7 +26,7 @@ func TestHeadersAreLimitedUnlessAStoreHasThem(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	ctx, source := t.Context(), newTransferStore(t)
-	store := livetest.Store(t, source.pool, postgres.Config{})
+	store := livetest.Store(t, source.pool, pgstore.Config{})
 	for _, c := range []struct {
 		count, size int
 		want        string
@@ -59,7 +59,7 @@ func TestHeadersAreLimitedUnlessAStoreHasThem(t *testing.T) {
 	imported, copied := newTransferStore(t), newTransferStore(t)
 	imported.run(source.run("", "export"), "import", "-", "--run-sagas")
 	imported.wantContentOf(source)
-	_, err = livetest.Store(t, copied.pool, postgres.Config{}).Import(ctx, store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{})
+	_, err = livetest.Store(t, copied.pool, pgstore.Config{}).Import(ctx, store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), pgstore.ImportConfig{})
 	livetest.Check(t, err)
 	copied.wantContentOf(source)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -19,7 +20,7 @@ func TestTransferKeepsClosedStreamsAndPeriods(t *testing.T) {
 	t.Parallel()
 	const states = `SELECT concat_ws(' ', stream_id, version, closed, truncated_before) FROM daybook.streams ORDER BY 1`
 	ctx, source := t.Context(), newTransferStore(t)
-	store := livetest.Store(t, source.pool, postgres.Config{})
+	store := livetest.Store(t, source.pool, pgstore.Config{})
 	card := func(id string) eventstore.StreamID { return eventstore.NewStreamID("card", id) }
 	three := []eventstore.EventData{{Type: "t"}, {Type: "t"}, {Type: "t"}}
 	_, err := store.Append(ctx,
@@ -38,7 +39,7 @@ func TestTransferKeepsClosedStreamsAndPeriods(t *testing.T) {
 		target.run(file, "import", "-")
 		target.wantColumn(states, want...)
 	}
-	_, err = livetest.Store(t, target.pool, postgres.Config{}).Append(ctx, eventstore.To(card("closed"), eventstore.AnyVersion, three[0]))
+	_, err = livetest.Store(t, target.pool, pgstore.Config{}).Append(ctx, eventstore.To(card("closed"), eventstore.AnyVersion, three[0]))
 	if !errors.Is(err, eventstore.ErrStreamClosed) {
 		t.Fatalf("append after the import: got %v, want ErrStreamClosed", err)
 	}
@@ -63,13 +64,13 @@ func TestTransferKeepsClosedStreamsAndPeriods(t *testing.T) {
 	})
 	t.Run("Store.Import", func(t *testing.T) {
 		target := newTransferStore(t)
-		into := livetest.Store(t, target.pool, postgres.Config{})
+		into := livetest.Store(t, target.pool, pgstore.Config{})
 		closeAt := func(version eventstore.Version) error {
 			lifecycle := &postgres.ImportLifecycle{
 				Closes:       func(e eventstore.RecordedEvent) bool { return e.Version == version },
 				StartsPeriod: func(e eventstore.RecordedEvent) bool { return e.Version == 2 },
 			}
-			_, err := into.Import(ctx, store.ReadStream(ctx, card("both"), eventstore.Range{}), postgres.ImportConfig{Lifecycle: lifecycle})
+			_, err := into.Import(ctx, store.ReadStream(ctx, card("both"), eventstore.Range{}), pgstore.ImportConfig{Lifecycle: lifecycle})
 			return err
 		}
 		if err := closeAt(2); !errors.Is(err, eventstore.ErrInvalid) {

@@ -16,10 +16,10 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -182,7 +182,7 @@ func TestImportCopiesAStoreThatStarts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	source := newPurseStore(t)
-	_, err := livetest.Store(t, source.pool, postgres.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("purse", "1"), eventstore.AnyVersion,
+	_, err := livetest.Store(t, source.pool, pgstore.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("purse", "1"), eventstore.AnyVersion,
 		eventstore.EventData{Type: "purse.filled", ContentType: "application/json", Data: []byte(`{"Cents":1,"Memo":"of a release that was rolled back"}`)}))
 	livetest.Check(t, err)
 	livetest.Check(t, source.migratePurses())
@@ -208,13 +208,13 @@ func TestImportInGoWarnsOfWhatTheNextStartRefuses(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var log strings.Builder
-	store := livetest.Store(t, newPurseStore(t).pool, postgres.Config{Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))})
+	store := livetest.Store(t, newPurseStore(t).pool, pgstore.Config{Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))})
 	for i, c := range []struct{ eventType, data, want string }{
 		{"purse.filled", `{"Cents":1}`, ""}, {"purse.filled", `{"amount":"SECRET"}`, `has no field \"amount\"`}, {"Filled", `{}`, `type \"Filled\" in schema version 1 is unknown`},
 	} {
 		e := eventstore.RecordedEvent{Stream: eventstore.NewStreamID("purse", "1"), Version: eventstore.Version(i + 1), RecordedAt: time.Now()}
 		e.EventData = eventstore.EventData{ID: uuid.New(), Type: c.eventType, ContentType: "application/json", Data: []byte(c.data)}
-		r, err := store.Import(t.Context(), func(yield func(eventstore.RecordedEvent, error) bool) { yield(e, nil) }, postgres.ImportConfig{})
+		r, err := store.Import(t.Context(), func(yield func(eventstore.RecordedEvent, error) bool) { yield(e, nil) }, pgstore.ImportConfig{})
 		if got := log.String(); err != nil || r.Imported != 1 || !strings.Contains(got, c.want) || (got == "") != (c.want == "") || strings.Contains(got, "SECRET") {
 			t.Errorf("%s: got %+v, %v and the log %q, want one event and %q", c.data, r, err, got, c.want)
 		}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -102,7 +103,7 @@ func TestTransferKeepsEveryByte(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	source, target := newTransferStore(t), newTransferStore(t)
-	store, sharedID := livetest.Store(t, source.pool, postgres.Config{}), uuid.New()
+	store, sharedID := livetest.Store(t, source.pool, pgstore.Config{}), uuid.New()
 	const asJSON = "application/json"
 	for i, e := range []eventstore.EventData{
 		{ContentType: asJSON, Data: []byte(`{"z" : 1.50,	"a":"<\u00e9é\ud800>", "z":12345678901234567890}`), ID: sharedID},
@@ -329,7 +330,7 @@ func TestExportWaitsForAnOpenAppend(t *testing.T) {
 	tx, err := s.pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer tx.Rollback(context.Background())
-	_, err = livetest.InTx(livetest.Store(t, s.pool, postgres.Config{}), tx).Append(t.Context(),
+	_, err = livetest.InTx(livetest.Store(t, s.pool, pgstore.Config{}), tx).Append(t.Context(),
 		eventstore.Write{Stream: eventstore.NewStreamID("slow", "1"), Events: []eventstore.EventData{{Type: "t"}}})
 	livetest.Check(t, err)
 	s.run(numberedEvents(1), "import", "-")

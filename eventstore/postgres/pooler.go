@@ -18,12 +18,10 @@ const preparesKey = "daybook.pooler_prepares"
 
 // DetectPooler connects once, reports whether cfg leads through a connection pooler, and makes cfg suit that pooler.
 // Behind PgBouncer 1.21 or newer with max_prepared_statements above 0, the pool and an App on it keep prepared
-// statements. Behind any other pooler, it acts as [AdaptToPooler]. Call it after setting the hooks of cfg. Without an
-// App, pass the result as [Config.TransactionPooler]:
+// statements. Behind any other pooler, it acts as [AdaptToPooler]. Call it after setting the hooks of cfg.
 //
 //	pooler, err := postgres.DetectPooler(ctx, cfg)
 //	pool, err := pgxpool.NewWithConfig(ctx, cfg)
-//	store, err := postgres.New(ctx, pool, postgres.Config{TransactionPooler: pooler})
 //
 // PgBouncer keeps a prepared statement for all clients. Run RECONNECT in its admin console after you have changed the
 // types that one of your own queries takes or returns.

@@ -10,9 +10,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -52,14 +52,14 @@ func newKeyset(t testing.TB) privacy.LocalKeyset {
 type fixture struct {
 	testing.TB
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 	cfg   privacy.Config
 	keys  *privacy.Keys
 }
 
 func newFixture(t testing.TB) *fixture {
 	f := &fixture{TB: t, pool: pgtest.New(t), cfg: privacy.Config{KMS: newKeyset(t)}}
-	f.store, f.keys = livetest.Store(t, f.pool, postgres.Config{}), f.open(f.cfg)
+	f.store, f.keys = livetest.Store(t, f.pool, pgstore.Config{}), f.open(f.cfg)
 	return f
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -43,7 +43,7 @@ func TestValuesThatCouldNotBeErasedAreRefused(t *testing.T) {
 
 func TestMessagesAreEncrypted(t *testing.T) {
 	f := newFixture(t)
-	f.store = livetest.Store(t, f.pool, postgres.Config{Routes: []eventstore.Route{{
+	f.store = livetest.Store(t, f.pool, pgstore.Config{Routes: []eventstore.Route{{
 		Topic: "mapped", Map: func(_ eventstore.StreamID, e eventstore.EventData) (eventstore.EventData, error) {
 			return events.Encode(must(events.Decode(eventstore.RecordedEvent{EventData: e})))
 		},

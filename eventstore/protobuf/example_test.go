@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/protobuf"
 	"github.com/daybook-go/daybook/eventstore/protobuf/testdata/finepb"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -17,7 +16,7 @@ import (
 
 // An aggregate of an App stores a generated message as its event.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		events := eventstore.NewCatalog(eventstore.TypeOf[*finepb.Paid]("fine.paid", eventstore.EncodedAs(protobuf.Codec)))
 
 		type Pay struct{ Cents int64 }

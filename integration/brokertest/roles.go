@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/integration"
 	"github.com/daybook-go/daybook/internal/messaging/broker"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -48,7 +48,7 @@ func runRole(ctx context.Context, c Clients, r role, out io.Writer) error {
 		return err
 	}
 	defer pool.Close()
-	store, err := postgres.New(ctx, pool, postgres.Config{MaxConns: 3})
+	store, err := pgstore.New(ctx, pool, pgstore.Config{MaxConns: 3})
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func runRole(ctx context.Context, c Clients, r role, out io.Writer) error {
 	return g.Wait()
 }
 
-func runRelay(ctx context.Context, c Clients, r role, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
+func runRelay(ctx context.Context, c Clients, r role, pool *pgxpool.Pool, store *pgstore.Store, log *slog.Logger, out io.Writer) error {
 	publisher := integration.Publisher(func() (message.Publisher, error) { return c.Publisher(r.Broker) })
 	lanes, batch := publishLimits(c, r.Broker)
 	relay, err := delivery.NewRelay(pool, store.Outbox(), batchPublisher{errorLoggingPublisher{publisher, c.Classify, out}, batch}, delivery.Config{
@@ -102,7 +102,7 @@ type batchPublisher struct {
 
 func (p batchPublisher) MaxBatch() int { return p.batch }
 
-func runConsumer(ctx context.Context, c Clients, r role, m model, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
+func runConsumer(ctx context.Context, c Clients, r role, m model, pool *pgxpool.Pool, store *pgstore.Store, log *slog.Logger, out io.Writer) error {
 	name := r.Name + "-" + m.name
 	subscriber := integration.Subscriber(func() (message.Subscriber, error) { return c.Subscriber(r.Broker, name) })
 	cfg := delivery.SubscriptionConfig{Topic: Topic, Group: "brokertest", Logger: log}

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -54,7 +54,7 @@ type torture struct {
 	clients Clients
 	server  Server
 	pool    *pgxpool.Pool
-	store   *postgres.Store
+	store   *pgstore.Store
 	dir     string
 	random  *rand.Rand
 
@@ -82,7 +82,7 @@ func Torture(t *testing.T, c Clients, s Server) {
 	}
 	w.pool = postgrestest.New(t)
 	var err error
-	w.store, err = postgres.New(t.Context(), w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: Topic}}})
+	w.store, err = pgstore.New(t.Context(), w.pool, pgstore.Config{Routes: []eventstore.Route{{Topic: Topic}}})
 	if err != nil {
 		t.Fatal(err)
 	}

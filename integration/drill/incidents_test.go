@@ -18,7 +18,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
@@ -295,7 +295,7 @@ func redeployErasedVersion(s *site) (repair func()) {
 func appendWithoutCommit(s *site) (repair func()) {
 	e, err := apptest.Events.Encode(apptest.Shipped{})
 	livetest.Check(s.t, err)
-	store := livetest.Store(s.t, s.owner, postgres.Config{})
+	store := livetest.Store(s.t, s.owner, pgstore.Config{})
 	_, err = livetest.InTx(store, s.openTransaction()).Append(s.t.Context(), eventstore.To(eventstore.NewStreamID("order", "open"), eventstore.NoStream, e))
 	livetest.Check(s.t, err)
 	return s.terminatePrintedBackend

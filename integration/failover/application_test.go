@@ -17,10 +17,10 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -60,7 +60,7 @@ type application struct {
 	log    *slog.Logger
 	broker *gochannel.GoChannel
 
-	store        *postgres.Store
+	store        *pgstore.Store
 	accounts     *aggregate.Repository[balance, deposited]
 	subscription *delivery.Subscription
 	stop         func()
@@ -85,7 +85,7 @@ func newApplication(t *testing.T) *application {
 }
 
 func (a *application) start() {
-	store, err := postgres.New(a.t.Context(), a.pool, postgres.Config{Routes: []eventstore.Route{{Topic: topic}}, Logger: a.log})
+	store, err := pgstore.New(a.t.Context(), a.pool, pgstore.Config{Routes: []eventstore.Route{{Topic: topic}}, Logger: a.log})
 	check(a.t, err)
 	a.t.Cleanup(store.Close)
 	a.store, a.accounts = store, aggregate.NewRepository(store, account, aggregate.WithCache(1<<20))

@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/projection"
@@ -27,7 +27,7 @@ import (
 // replicated is a store with an asynchronous view, an inline view and a window, each of which sums all deposits.
 type replicated struct {
 	*cluster
-	store         *postgres.Store
+	store         *pgstore.Store
 	async, inline projection.View[string, balance]
 	window        *window.View[balance]
 	stop          func()
@@ -49,7 +49,7 @@ func newReplicated(t *testing.T) *replicated {
 
 func (r *replicated) start(views ...projection.Definition) {
 	log := slog.New(slog.DiscardHandler)
-	r.store = livetest.Store(r.t, r.pool, postgres.Config{Inline: projection.ForStore(r.inline), Logger: log})
+	r.store = livetest.Store(r.t, r.pool, pgstore.Config{Inline: projection.ForStore(r.inline), Logger: log})
 	runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Lease: lease, Logger: log}, views...)
 	check(r.t, err)
 	r.stop = livetest.Start(r.t, runner.Run)
@@ -229,7 +229,7 @@ func TestStandbyWaitsForReplay(t *testing.T) {
 	owner, err := pgxpool.New(t.Context(), r.primary.Load().URL())
 	check(t, err)
 	defer owner.Close()
-	_, err = postgres.SetEpoch(t.Context(), owner, "", postgres.EpochNew)
+	_, err = pgstore.SetEpoch(t.Context(), owner, "", pgstore.EpochNew)
 	check(t, err)
 	r.start(next, r.window)
 	r.wantWait(r.readers(), db, r.deposit(), resume, 5, nil)
@@ -246,7 +246,7 @@ func TestStandbyWaitsForCommitsOutOfOrder(t *testing.T) {
 			func(b balance, e projection.Event[deposited]) balance { return b.evolve(e.Payload) })},
 	}}
 	check(t, projection.Install(t.Context(), r.pool, r.inline))
-	r.store = livetest.Store(t, r.pool, postgres.Config{Inline: projection.ForStore(r.inline)})
+	r.store = livetest.Store(t, r.pool, pgstore.Config{Inline: projection.ForStore(r.inline)})
 	standby := r.standby(nil)
 	tx, err := r.pool.Begin(t.Context())
 	check(t, err)

@@ -163,7 +163,7 @@ func (h *host) wantBlockerNamed(t *testing.T, app *daybook.App, pool *pgxpool.Po
 	tx, err := pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer tx.Rollback(t.Context())
-	_, err = livetest.InTx(store, tx).Append(t.Context(), write("open"))
+	_, err = livetest.InTx(livetest.Engine(store), tx).Append(t.Context(), write("open"))
 	livetest.Check(t, err)
 	_, err = store.Append(t.Context(), write("hidden"))
 	livetest.Check(t, err)

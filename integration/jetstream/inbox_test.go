@@ -15,11 +15,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -32,7 +32,7 @@ type services struct {
 	t                    *testing.T
 	url                  string
 	publisherDB, inboxDB *pgxpool.Pool
-	store                *postgres.Store
+	store                *pgstore.Store
 }
 
 // start calls run in a goroutine until stop is called or the test ends.
@@ -134,7 +134,7 @@ func TestInbox(t *testing.T) {
 	}
 	defer func() { broker.Close() }()
 	s := &services{t: t, url: broker.URL(), publisherDB: postgrestest.New(t), inboxDB: postgrestest.New(t)}
-	if s.store, err = postgres.New(t.Context(), s.publisherDB, postgres.Config{}); err != nil {
+	if s.store, err = pgstore.New(t.Context(), s.publisherDB, pgstore.Config{}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.store.Close)

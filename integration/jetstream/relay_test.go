@@ -9,12 +9,12 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/nats-io/nats.go"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/internal/messaging/broker"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -29,7 +29,7 @@ SELECT p, p, i % 64, 'orders', 'k' || i % 64, gen_random_uuid(), 'noted', 'text/
 }
 
 func startRelay(t *testing.T, pool *pgxpool.Pool, url string, cfg delivery.Config) *delivery.Relay {
-	relay, err := delivery.NewRelay(pool, livetest.Store(t, pool, postgres.Config{}).Outbox(), defaults.Broker(t, url), cfg)
+	relay, err := delivery.NewRelay(pool, livetest.Store(t, pool, pgstore.Config{}).Outbox(), defaults.Broker(t, url), cfg)
 	livetest.Check(t, err)
 	t.Cleanup(livetest.Start(t, relay.Run))
 	return relay

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -28,7 +28,7 @@ func TestCloudEventsSDKReadsTheKafkaBinding(t *testing.T) {
 	}
 	defer cluster.Close()
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{Routes: []eventstore.Route{{Topic: topic}}})
+	store, err := pgstore.New(t.Context(), pool, pgstore.Config{Routes: []eventstore.Route{{Topic: topic}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -87,7 +88,7 @@ func TestAppPreparesOrLogsTheRemedy(t *testing.T) {
 			check(t, app.Migrate(t.Context()))
 			store, err := app.Open(t.Context())
 			check(t, err)
-			token := service{T: t, store: store}.mustAppend("account", "a", deposited{10})
+			token := service{T: t, store: livetest.Engine(store)}.mustAppend("account", "a", deposited{10})
 			check(t, app.Run(t.Context(), func(ctx context.Context) error {
 				_, err := view.Get(ctx, pool, "a", projection.AtLeast(token), projection.Within(timeout))
 				return err
@@ -117,7 +118,7 @@ func TestUnsupportedPreparedStatementsNameTheRemedy(t *testing.T) {
 			return err
 		},
 		"store": func(log *slog.Logger) error {
-			store, err := postgres.New(t.Context(), pool, postgres.Config{Logger: log, TransactionPooler: true})
+			store, err := pgstore.New(t.Context(), pool, pgstore.Config{Logger: log, TransactionPooler: true})
 			if err == nil {
 				store.Close()
 			}
@@ -147,7 +148,7 @@ func TestChangedResultTypeNamesTheRemedy(t *testing.T) {
 	var log livetest.LogBuffer
 	// Each run has new connections, so the test also shows that a restart of the program does not help.
 	run := func() error {
-		store, err := postgres.New(t.Context(), pool, postgres.Config{TransactionPooler: true, Inline: livetest.InlineFunc(readNotes), Logger: log.Logger()})
+		store, err := pgstore.New(t.Context(), pool, pgstore.Config{TransactionPooler: true, Inline: livetest.InlineFunc(readNotes), Logger: log.Logger()})
 		check(t, err)
 		defer store.Close()
 		_, err = service{T: t, store: store}.append("account", "a", deposited{1})
@@ -203,7 +204,7 @@ func runVersion[T comparable](t *testing.T, pool *pgxpool.Pool, version int, col
 	defer stop()
 	livetest.Until(t, pool, "the switches", "SELECT count(*) = 2 FROM daybook.projection_versions WHERE role = 'active' AND version = $1", version)
 	for range poolSize {
-		token := service{T: t, store: store}.mustAppend("account", "a", deposited{10})
+		token := service{T: t, store: livetest.Engine(store)}.mustAppend("account", "a", deposited{10})
 		check(t, projection.NewWaiter(pool, projection.WaiterConfig{}).WaitFor(ctx, token, view, entries))
 		if got, err := view.Get(ctx, pool, "a"); err != nil || got.Value != value {
 			t.Fatalf("version %d has %v (%v), want %v", version, got, err, value)

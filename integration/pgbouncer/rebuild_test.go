@@ -59,7 +59,7 @@ func TestRebuild(t *testing.T) {
 		store, err := app.Open(ctx)
 		check(t, err)
 		stop := livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
-		token := service{T: t, store: store}.mustAppend("account", "a", deposited{10})
+		token := service{T: t, store: livetest.Engine(store)}.mustAppend("account", "a", deposited{10})
 		want := int64(10 * version * version)
 		for _, name := range names {
 			livetest.Until(t, pool, "the switch", "SELECT role = 'active' FROM daybook.projection_versions WHERE consumer = $1 AND version = $2", name, version)

@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -53,7 +54,7 @@ type service struct {
 	url   string
 	cli   program
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 }
 
 func TestService(t *testing.T) {
@@ -78,7 +79,7 @@ func TestService(t *testing.T) {
 			pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 			check(t, err)
 			t.Cleanup(pool.Close)
-			store, err := postgres.New(t.Context(), pool, postgres.Config{
+			store, err := pgstore.New(t.Context(), pool, pgstore.Config{
 				TransactionPooler: pooler, Routes: []eventstore.Route{{Topic: "payments", Categories: []string{"payment"}}},
 			})
 			check(t, err)
@@ -103,7 +104,7 @@ func TestUnannouncedPoolerIsRefusedWithoutLeaks(t *testing.T) {
 	check(t, err)
 	defer pool.Close()
 	check(t, postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}))
-	if _, err := postgres.New(t.Context(), pool, postgres.Config{}); !errors.Is(err, postgres.ErrPooler) {
+	if _, err := pgstore.New(t.Context(), pool, pgstore.Config{}); !errors.Is(err, postgres.ErrPooler) {
 		t.Errorf("got %v, want ErrPooler", err)
 	}
 }

@@ -38,6 +38,6 @@ func TestWatchBehindPooler(t *testing.T) {
 		if want += 10; want > 30 {
 			break
 		}
-		service{T: t, store: store}.mustAppend("account", "a", deposited{10})
+		service{T: t, store: livetest.Engine(store)}.mustAppend("account", "a", deposited{10})
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 func queryValue[T any](t *testing.T, pool *pgxpool.Pool, sql string, args ...any) T {
@@ -31,7 +32,7 @@ func TestOptions(t *testing.T) {
 	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, Partitions: 7}),
 		postgrestest.WithMaxConns(3),
 		postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["application_name"] = "options" }))
-	store, err := postgres.New(t.Context(), pool, postgres.Config{Schema: schema})
+	store, err := pgstore.New(t.Context(), pool, pgstore.Config{Schema: schema})
 	if err != nil {
 		t.Fatal(err)
 	}

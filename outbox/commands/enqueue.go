@@ -25,7 +25,8 @@ func Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 
 // Enqueue stores commands in the caller's transaction, so they are executed only if tx commits. Create the commands
 // with [bus.Bus.Prepare]. The metadata of ctx is merged into theirs. Commands of one target run in the order in which
-// they were enqueued, and commands without a target are unordered. The dispatcher finds them within a second.
+// they were enqueued, and commands without a target are unordered. The dispatcher finds them within a second, or at
+// once if you call the store's Wake method after the commit.
 //
 // A command with a key from [bus.WithKey] gets its ID from its scope and key. Any other command keeps its ID, or gets a
 // new one if it has none. Enqueuing the same ID, or the same scope and key, again has no second effect.

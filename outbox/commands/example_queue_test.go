@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -41,7 +40,7 @@ var (
 
 // withApp calls f while an App runs on a temporary database.
 func withApp(register func(*daybook.App), f func(ctx context.Context, app *daybook.App) error) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		app := daybook.New(pool, daybook.Config{})
 		register(app)
 		if err := app.Migrate(ctx); err != nil {

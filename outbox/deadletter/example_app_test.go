@@ -11,7 +11,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -19,7 +18,7 @@ import (
 
 // A projection of an App fails until its cause is fixed. An operator finds the group of dead letters, and redrives it.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		var fixed atomic.Bool
 		booked := make(chan string, 1)
 		book := func(_ context.Context, _ pgx.Tx, e projection.Event[Paid]) error {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -29,7 +28,7 @@ var (
 // withShop runs f on a temporary database with three orders. The projection "bookings" fails for two of them until f
 // calls fix.
 func withShop(f func(ctx context.Context, letters *deadletter.Letters, fix func()) error) {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		var fixed atomic.Bool
 		bookings := projection.Projection{Name: "bookings", Version: 1, ForeignTables: true, Events: shopEvents, Handlers: []projection.Handler{
 			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[Paid]) error {

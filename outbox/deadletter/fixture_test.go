@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -31,7 +31,7 @@ var operator = Options{Actor: "ann@desk", Reason: "fixed in 1.4.2"}
 type fixture struct {
 	t       testing.TB
 	pool    *pgxpool.Pool
-	store   *postgres.Store
+	store   *pgstore.Store
 	letters *Letters
 	base    time.Time
 }
@@ -39,7 +39,7 @@ type fixture struct {
 func newFixture(t testing.TB, cfg Config) *fixture {
 	t.Helper()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	letters, err := New(pool, cfg)
 	if err != nil {
 		t.Fatal(err)

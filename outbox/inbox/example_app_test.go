@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -32,7 +31,7 @@ var (
 
 // An inbox handles each message of a topic once. To keep the example short, the same App also publishes the topic.
 func Example() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil) // in memory
 		defer broker.Close()
 

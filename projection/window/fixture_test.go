@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox"
@@ -101,7 +101,7 @@ type fixture struct {
 	t     *testing.T
 	ctx   context.Context
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 }
 
 func newFixture(t *testing.T, views ...projection.Definition) *fixture {
@@ -114,7 +114,7 @@ func newFixture(t *testing.T, views ...projection.Definition) *fixture {
 func openFixture(t *testing.T, pool *pgxpool.Pool) *fixture {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*livetest.Timeout)
 	t.Cleanup(cancel)
-	return &fixture{t, ctx, pool, livetest.Store(t, pool, postgres.Config{})}
+	return &fixture{t, ctx, pool, livetest.Store(t, pool, pgstore.Config{})}
 }
 
 func (w *fixture) runner(cfg projection.Config, views ...projection.Definition) *projection.Runner {

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -34,7 +34,7 @@ func (w *fixture) importClicks(clicks ...click) {
 				return
 			}
 		}
-	}, postgres.ImportConfig{})
+	}, pgstore.ImportConfig{})
 	livetest.Check(w.t, err)
 }
 
@@ -225,7 +225,7 @@ func TestTransferKeepsLateEventsLate(t *testing.T) {
 		return rowsOf(w, view, token)
 	}
 	source := newFixture(t, view)
-	source.store = livetest.Store(t, source.pool, postgres.Config{Clock: func() time.Time { return time.Now().Add(-24 * time.Hour) }})
+	source.store = livetest.Store(t, source.pool, pgstore.Config{Clock: func() time.Time { return time.Now().Add(-24 * time.Hour) }})
 	source.append("a", clicksAt(1, 2, 500, 501, 3)...) // the last is late
 	source.importClicks(clicksAt(14)...)               // and so is this one
 	var file bytes.Buffer

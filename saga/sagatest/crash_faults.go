@@ -37,13 +37,11 @@ var (
 
 func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }
 
-//lint:ignore SA1019 Staging is deprecated only for applications.
 func (fs *faultySender) Staging() *staging.Executor { return fs.inner.Load().Staging() }
 
 func (fs *faultySender) Undeclared() map[reflect.Type]string { return fs.inner.Load().Undeclared() }
 
 func (fs *faultySender) ResultOf(payload reflect.Type) reflect.Type {
-	//lint:ignore SA1019 ResultOf is deprecated only for applications.
 	return fs.inner.Load().ResultOf(payload)
 }
 
@@ -165,7 +163,7 @@ func (r *crashRun) redeliverCommands(ctx context.Context) {
 		return r.sender.inner.Load().Enqueue(ctx, tx, r.def.Name(), make([]eventstore.Metadata, len(list)), list)
 	})
 	r.must("send the commands again", err)
-	r.world.Store.Wake()
+	r.store.Wake()
 }
 
 // reach counts a visit to a crash point, and injects the cancellation or the crash that the disturbance has for this

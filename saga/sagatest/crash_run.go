@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
@@ -26,6 +25,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/saga"
@@ -39,6 +39,7 @@ const (
 )
 
 type crashRun struct {
+	store        *pgstore.Store // the engine of world.Store
 	t            testing.TB
 	def          saga.Definition
 	parts        flow.Parts
@@ -79,10 +80,10 @@ func (r *crashRun) run() result {
 	ctx, stop := context.WithTimeout(context.Background(), runTimeout)
 	defer stop()
 	r.world.Pool = pgtest.New(r.t)
-	opened, err := postgres.New(ctx, r.world.Pool, postgres.Config{})
+	opened, err := pgstore.New(ctx, r.world.Pool, pgstore.Config{})
 	r.must("open the store", err)
 	r.t.Cleanup(opened.Close)
-	r.world.Store = opened
+	r.store, r.world.Store = opened, opened.Public()
 	keyset := filepath.Join(r.t.TempDir(), "keyset.json")
 	r.must("create a keyset", privacy.AddLocalKey(keyset))
 	keys, err := privacy.Open(ctx, r.world.Pool, privacy.Config{KMS: privacy.LocalKeyset(keyset)})
@@ -169,14 +170,14 @@ func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	r.managerBus.Store(b)
-	r.sender.inner.Store(dispatch.ForSagas(b, r.world.Store.Outbox()))
+	r.sender.inner.Store(dispatch.ForSagas(b, r.store.Outbox()))
 	var budget time.Duration
 	if r.fault.local {
 		budget = runTimeout
 	}
-	m, err := sagamanager.New(pool, r.delaySource(r.world.Store.Log(), eventsConsumer), probedSender{r.sender, ctx}, sagamanager.Config{
+	m, err := sagamanager.New(pool, r.delaySource(r.store.Log(), eventsConsumer), probedSender{r.sender, ctx}, sagamanager.Config{
 		Lease: r.lease(), Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
-		Clock: r.now, Wake: r.world.Store.Wake, LocalBudget: budget,
+		Clock: r.now, Wake: r.store.Wake, LocalBudget: budget,
 	}, r.def)
 	if err != nil {
 		return err
@@ -221,8 +222,8 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 	if r.fault.local {
 		r.handResultsToManager(b)
 	}
-	d, err := dispatch.NewDispatcher(pool, dispatch.Local(r.world.Store.Outbox()), b, dispatch.Config{
-		Lease: r.lease(), Wake: r.world.Store.Wake, Logger: slog.New(slog.DiscardHandler),
+	d, err := dispatch.NewDispatcher(pool, dispatch.Local(r.store.Outbox()), b, dispatch.Config{
+		Lease: r.lease(), Wake: r.store.Wake, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err
@@ -294,7 +295,7 @@ func (r *crashRun) awaitIdle(ctx context.Context) {
 
 // safeHead returns the position that the consumers must reach.
 func (r *crashRun) safeHead(ctx context.Context) int64 {
-	head, err := r.world.Store.SafeHead(ctx)
+	head, err := r.store.SafeHead(ctx)
 	if err != nil && ctx.Err() == nil { // errors are expected in a killed process
 		r.t.Errorf("sagatest: %v", err)
 	}

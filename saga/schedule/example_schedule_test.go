@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
@@ -41,7 +40,7 @@ func waitUntil(ctx context.Context, cond func() bool) error {
 // This example writes a nightly report in the transaction that finishes the firing, so a crash cannot duplicate it.
 // After three nights of downtime, only the latest night's report is written.
 func ExampleFiring_Finish() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		if _, err := pool.Exec(ctx, "CREATE TABLE reports (night date PRIMARY KEY)"); err != nil {
 			return err
 		}
@@ -99,7 +98,7 @@ func ExampleFiring_Finish() {
 
 // A long job saves its progress. If it fails or its process crashes, the next attempt resumes from there.
 func ExampleFiring_Save() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		letters := schedule.Job{
 			Name: "letters", Cron: "* * * * * *", Missed: schedule.Once, RetryBase: time.Millisecond,
 			Run: func(ctx context.Context, f schedule.Firing) error {

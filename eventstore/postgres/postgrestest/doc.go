@@ -8,7 +8,7 @@
 //		// …
 //	}
 //
-// Without App, pass it to [postgres.New]. Package daybooktest provides the same databases and also runs the App. Unlike
+// Package daybooktest provides the same databases and also runs the App. Unlike
 // this package, it does not add testcontainers to your module.
 //
 // # Finding a server

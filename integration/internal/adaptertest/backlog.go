@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -20,7 +20,7 @@ import (
 type Backlog struct {
 	t       *testing.T
 	pool    *pgxpool.Pool
-	store   *postgres.Store
+	store   *pgstore.Store
 	events  int
 	valid   map[string]int // by stream
 	refused int
@@ -29,7 +29,7 @@ type Backlog struct {
 // NewBacklog returns an empty backlog.
 func NewBacklog(t *testing.T) *Backlog {
 	pool := postgrestest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "orders"}}})
+	store := livetest.Store(t, pool, pgstore.Config{Routes: []eventstore.Route{{Topic: "orders"}}})
 	return &Backlog{t: t, pool: pool, store: store, valid: map[string]int{}}
 }
 

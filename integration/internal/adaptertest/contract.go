@@ -14,12 +14,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/topictest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -141,7 +141,7 @@ func hidesPassword(t *testing.T, open Open, address string) {
 // relayAndInboxes passes one broker to a relay and, once that has published, to three inboxes with two replicas each.
 func relayAndInboxes(t *testing.T, b outbox.Broker) {
 	pool := postgrestest.New(t)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{})
+	store, err := pgstore.New(t.Context(), pool, pgstore.Config{})
 	check(t, err)
 	t.Cleanup(store.Close)
 	enqueue := func(key, data string) {

@@ -14,10 +14,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/outbox"
@@ -110,9 +110,8 @@ func startIdle(t *testing.T, b outbox.Broker, topic string) idleConsumers {
 	in, err := inboxworker.New(pool, b, inbox.Config{Name: "stock", Topic: topic}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 	check(t, err)
 	livetest.Start(t, in.Run)
-	sub, err := delivery.NewSubscription(livetest.Store(t, pool, postgres.Config{}).Outbox(), decorated{b}, delivery.SubscriptionConfig{Topic: topic, Group: "app"})
+	sub, err := delivery.NewSubscription(livetest.Store(t, pool, pgstore.Config{}).Outbox(), decorated{b}, delivery.SubscriptionConfig{Topic: topic, Group: "app"})
 	check(t, err)
-	//lint:ignore SA1019 Follow is deprecated only for applications.
 	feed, err := sub.Follow(t.Context(), consumer.Follower{Limit: 1})
 	check(t, err)
 	t.Cleanup(feed.Close)

@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -24,7 +24,7 @@ type pipeline struct {
 	t         *testing.T
 	topic     string
 	publisher *pgxpool.Pool
-	store     *postgres.Store
+	store     *pgstore.Store
 	consumer  *pgxpool.Pool
 	inbox     *inboxworker.Inbox
 	sent      int
@@ -32,7 +32,7 @@ type pipeline struct {
 
 func startPipeline(t *testing.T, b outbox.Broker, topic string) *pipeline {
 	p := &pipeline{t: t, topic: topic, publisher: postgrestest.New(t), consumer: postgrestest.New(t)}
-	p.store = livetest.Store(t, p.publisher, postgres.Config{})
+	p.store = livetest.Store(t, p.publisher, pgstore.Config{})
 	relay, err := delivery.NewRelay(p.publisher, p.store.Outbox(), b, delivery.Config{})
 	check(t, err)
 	livetest.Start(t, relay.Run)

@@ -15,9 +15,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -191,7 +191,7 @@ func (r *routedService) start(b outbox.Broker) *message.Router {
 // and a skip marker for a refused event of another stream.
 func startLedger(t *testing.T, to outbox.Broker) (appendRound func()) {
 	pool := postgrestest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: ledgerTopic}}})
+	store := livetest.Store(t, pool, pgstore.Config{Routes: []eventstore.Route{{Topic: ledgerTopic}}})
 	refusing := checkedPublisher{to, func(msg *message.Message) error {
 		if got, err := outbox.Decode(msg); err == nil && got.Kind == outbox.KindEvent && got.Stream.ID == "refused" {
 			return errRefused

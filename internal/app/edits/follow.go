@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/evolution/names"
@@ -22,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga"
@@ -90,7 +90,7 @@ func (f follower) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) erro
 	if err := edit.Retire(ctx, pool, names.Projection); err != nil { // frees the names of their tables
 		return err
 	}
-	store, err := postgres.New(ctx, pool, postgres.Config{Schema: f.Schema, Logger: f.Logger, TransactionPooler: true})
+	store, err := pgstore.New(ctx, pool, pgstore.Config{Schema: f.Schema, Logger: f.Logger, TransactionPooler: true})
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (f follower) program() Program {
 
 // recompute replaces everything that the code derives from events. The body of a function cannot be compared with that of
 // the last build, so any of it may be out of date.
-func (f follower) recompute(ctx context.Context, pool *pgxpool.Pool, edit *Edit, store *postgres.Store, head eventstore.Position) error {
+func (f follower) recompute(ctx context.Context, pool *pgxpool.Pool, edit *Edit, store *pgstore.Store, head eventstore.Position) error {
 	for _, r := range f.Program.Aggregates {
 		if _, err := store.Snapshots().DeleteCategory(ctx, r.Category); err != nil {
 			return err

@@ -108,7 +108,6 @@ func Settle(ctx context.Context, open Open, clock func() time.Time) (appview.Due
 		next = appview.Due{At: timer.at, What: timer.String()}
 	}
 	if load.Dispatcher != nil {
-		//lint:ignore SA1019 NextRetry is deprecated only for applications.
 		if commandType, at := load.Dispatcher.NextRetry(); !at.IsZero() && (next.At.IsZero() || at.Before(next.At)) {
 			next = appview.Due{At: at, What: fmt.Sprintf("the retry of a command %q", commandType)}
 		}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
@@ -20,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -28,7 +28,7 @@ import (
 // Workload says which work belongs to a program, and where its progress is read.
 type Workload struct {
 	Program *wiring.Program
-	Store   *postgres.Store
+	Store   *pgstore.Store
 	Schema  string
 	// Pool is the application's. Background is for the short queries of each poll, and may be the same.
 	Pool, Background *pgxpool.Pool

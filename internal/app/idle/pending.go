@@ -160,7 +160,6 @@ func (load *Workload) consumerWork(ctx context.Context, c postgres.ConsumerStatu
 		w.Kind = progress.Halted
 		w.Detail = c.Reason
 	case w.ConsumerKind == registry.Dispatcher:
-		//lint:ignore SA1019 OnlyStepsWait is deprecated only for applications.
 		if waits, err := load.Dispatcher.OnlyStepsWait(ctx); waits || err != nil {
 			return noWork, err
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -30,8 +31,8 @@ const (
 
 // Import describes one call of App.Import.
 type Import struct {
-	Store      *postgres.Store
-	Config     postgres.ImportConfig
+	Store      *pgstore.Store
+	Config     pgstore.ImportConfig
 	Aggregates map[string]ability.Aggregate // by category
 	Tenants    bool
 	// Stored receives the counts of each batch, also of one that has failed after a part was committed.
@@ -161,7 +162,6 @@ func (b *batcher) store(n int) {
 		return
 	}
 	cfg, leftBefore := b.Config, b.leftOut()
-	//lint:ignore SA1019 Origin is deprecated only for applications.
 	cfg.Origin = eventlog.Origin{Before: b.done, RefuseForgotten: true, Input: b.input}
 	result, err := b.Store.Import(b.ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		for i := 0; i < n && yield(b.pending[i], nil); i++ {

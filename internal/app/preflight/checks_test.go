@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/losses"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -118,7 +119,7 @@ func testStoredEvents(f *fixture) {
 	_, err := f.Store.Import(f.Context(), func(yield func(eventstore.RecordedEvent, error) bool) {
 		data := eventstore.EventData{ID: uuid.New(), Type: "order.lost", ContentType: "application/json", Data: []byte("{}")}
 		yield(eventstore.RecordedEvent{Stream: eventstore.StreamID{Category: "order", ID: "2"}, Version: 1, RecordedAt: time.Now(), EventData: data}, nil)
-	}, postgres.ImportConfig{})
+	}, pgstore.ImportConfig{})
 	livetest.Check(f, err)
 	f.raises(same, "imported data", "order.lost")
 }
@@ -232,7 +233,7 @@ func testLosses(f *fixture) {
 	f.Pool = pgtest.New(f)
 	c := f.release()
 	f.passes(c, "lost commits")
-	info, err := postgres.SetEpoch(f.Context(), f.Pool, "", postgres.EpochNew)
+	info, err := pgstore.SetEpoch(f.Context(), f.Pool, "", pgstore.EpochNew)
 	livetest.Check(f, err)
 	f.passes(c, "lost commits")
 	livetest.Check(f, losses.RecordNewEpoch(f.Context(), f.Pool, "daybook"))

@@ -12,11 +12,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
@@ -98,11 +98,11 @@ func newFixture(t *testing.T, pool *pgxpool.Pool) *fixture {
 
 // open gives the fixture a store that maintains the inline views.
 func (f *fixture) open(inline ...projection.Definition) {
-	cfg := postgres.Config{Logger: f.log.Logger()}
+	cfg := pgstore.Config{Logger: f.log.Logger()}
 	if len(inline) > 0 {
 		cfg.Inline = projection.ForStore(inline...)
 	}
-	store, err := postgres.New(f.Context(), f.Pool, cfg)
+	store, err := pgstore.New(f.Context(), f.Pool, cfg)
 	livetest.Check(f, err)
 	f.Cleanup(store.Close)
 	f.Store = store

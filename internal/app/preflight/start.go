@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/evolution/names"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -54,7 +54,7 @@ func (c *Checker) BeforeStart(ctx context.Context, pool *pgxpool.Pool) error {
 }
 
 // Start checks that the store has what the release needs, and records its names and shapes.
-func (c *Checker) Start(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+func (c *Checker) Start(ctx context.Context, pool *pgxpool.Pool, store *pgstore.Store) error {
 	in := c.input(Target{Pool: pool, Store: store})
 	in.names = new(comparedNames)
 	out, err := c.admit(ctx, in, onStart)
@@ -73,7 +73,7 @@ func recordStart(ctx context.Context, in input) error {
 
 // StartAfterMigrate is [Checker.Start] for a store that nobody has changed since this release's Migrate succeeded. Migrate
 // has then checked the stored data, and installed and recorded the release, so only the findings can differ.
-func (c *Checker) StartAfterMigrate(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+func (c *Checker) StartAfterMigrate(ctx context.Context, pool *pgxpool.Pool, store *pgstore.Store) error {
 	in := c.input(Target{Pool: pool, Store: store})
 	in.names = c.migratedNames.Load()
 	if err := c.checkFindings(ctx, in, onStart, nil); err != nil {

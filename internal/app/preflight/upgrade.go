@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/development"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/schema"
 )
 
@@ -15,7 +15,7 @@ import (
 // previous release could not start while that change is made. A check that the older schema cannot answer refuses nothing
 // here, because all checks run again after the upgrade.
 func (c *Checker) BeforeUpgrade(ctx context.Context, pool *pgxpool.Pool) error {
-	version, err := postgres.SchemaVersion(ctx, pool, c.release.Schema)
+	version, err := pgstore.SchemaVersion(ctx, pool, c.release.Schema)
 	if err != nil || version == 0 || version >= schema.Version {
 		return nil // the migration explains a database that it cannot read
 	}

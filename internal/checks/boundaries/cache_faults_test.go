@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -90,7 +90,7 @@ func TestCachedBoundaryEndsWithAPromotion(t *testing.T) {
 		return nil
 	}
 	pool := livetest.Connect(t, cfg)
-	s := livetest.Store(t, pool, postgres.Config{})
+	s := livetest.Store(t, pool, pgstore.Config{})
 	l := newGuestList()
 	late := begin(t, pool)
 	fill(t, livetest.InTx(s, late), "lost", "a", 1)

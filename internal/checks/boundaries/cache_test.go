@@ -14,7 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -104,7 +104,7 @@ func TestCachedBoundaryFoldsOnlyNewEvents(t *testing.T) {
 	l.warm(t, s, "a")
 	l.warm(t, other, "a")
 
-	process := livetest.Store(t, pool, postgres.Config{})
+	process := livetest.Store(t, pool, pgstore.Config{})
 	for i := range 20 {
 		fill(t, process, strconv.Itoa(i), "a", 5)
 		list, folded := l.read(t, s, "a")
@@ -178,7 +178,7 @@ func TestCachedBoundaryEndsWithItsServer(t *testing.T) {
 	t.Parallel()
 	server, pool := livetest.Server(t)
 	markReady(t, pool, events)
-	s := livetest.Store(t, pool, postgres.Config{})
+	s := livetest.Store(t, pool, pgstore.Config{})
 	l := newGuestList()
 	fill(t, s, "first", "a", long)
 	l.warm(t, s, "a")
@@ -262,7 +262,7 @@ func TestBoundaryWorksWithoutItsCache(t *testing.T) {
 
 	restricted := livetest.RuntimeRole(t, pool, "daybook")
 	role := livetest.QueryValue[string](t, restricted, `SELECT quote_ident(current_user)`)
-	granted := livetest.Store(t, restricted, postgres.Config{})
+	granted := livetest.Store(t, restricted, pgstore.Config{})
 	l := newGuestList()
 	l.warm(t, granted, "a")
 	livetest.Exec(t, pool, `REVOKE ALL ON daybook.tag_removals FROM `+role)

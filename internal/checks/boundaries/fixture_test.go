@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/tagging"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -83,10 +83,10 @@ func onBothStores(t *testing.T, test func(*testing.T, store)) {
 	})
 }
 
-func newPostgres(t *testing.T, opts ...pgtest.Option) (*pgxpool.Pool, *postgres.Store) {
+func newPostgres(t *testing.T, opts ...pgtest.Option) (*pgxpool.Pool, *pgstore.Store) {
 	pool := pgtest.New(t, append(opts, pgtest.WithMaxConns(8))...)
 	markReady(t, pool, events)
-	return pool, livetest.Store(t, pool, postgres.Config{})
+	return pool, livetest.Store(t, pool, pgstore.Config{})
 }
 
 func markReady(t *testing.T, pool *pgxpool.Pool, catalog *eventstore.Catalog) {

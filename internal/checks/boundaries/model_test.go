@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -46,7 +46,7 @@ func TestModelFailsWithoutLocks(t *testing.T) {
 CREATE FUNCTION public.pg_advisory_xact_lock(bigint) RETURNS int LANGUAGE sql AS 'SELECT 1';
 CREATE FUNCTION public.pg_advisory_xact_lock_shared(bigint) RETURNS int LANGUAGE sql AS 'SELECT 1'`)
 	markReady(t, pool, events)
-	m := runModel(t, pool, livetest.Store(t, pool, postgres.Config{}), 600)
+	m := runModel(t, pool, livetest.Store(t, pool, pgstore.Config{}), 600)
 	if m.violation == "" {
 		t.Fatalf("seed %d: the model found no violation", *seed)
 	}
@@ -57,7 +57,7 @@ CREATE FUNCTION public.pg_advisory_xact_lock_shared(bigint) RETURNS int LANGUAGE
 type model struct {
 	t       *testing.T
 	pool    *pgxpool.Pool
-	store   *postgres.Store
+	store   *pgstore.Store
 	random  *rand.Rand
 	actors  [5]actor
 	streams int
@@ -79,7 +79,7 @@ type actor struct {
 	apply   func()
 }
 
-func runModel(t *testing.T, pool *pgxpool.Pool, s *postgres.Store, steps int) *model {
+func runModel(t *testing.T, pool *pgxpool.Pool, s *pgstore.Store, steps int) *model {
 	m := &model{t: t, pool: pool, store: s, random: rand.New(rand.NewPCG(*seed, 0)), rooms: map[string]int{}, holders: map[string]string{}}
 	busy := func() bool {
 		for _, a := range m.actors {

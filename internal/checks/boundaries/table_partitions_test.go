@@ -22,7 +22,7 @@ func agedStore(t *testing.T) (*pgxpool.Pool, *postgres.Store) {
 	livetest.Check(t, put(t, s, "", Blocked{[]string{"old"}}))
 	livetest.Exec(t, pool, `SELECT setval('daybook.log_position', 2001)`)
 	livetest.Check(t, s.EnsureRanges(t.Context()))
-	return pool, s
+	return pool, s.Public()
 }
 
 func TestBoundaryLocksOldTablePartitionsOnlyForOldEvents(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/aggregatetest"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -24,7 +24,7 @@ func TestTimedBoundaryHasTheRecordedTimes(t *testing.T) {
 	pool, _ := newPostgres(t)
 	var hours atomic.Int64
 	clock := func() time.Time { return noon.Add(time.Duration(hours.Load()) * time.Hour) }
-	s := livetest.Store(t, pool, postgres.Config{Clock: clock})
+	s := livetest.Store(t, pool, pgstore.Config{Clock: clock})
 	visits := newVisits()
 	want := slices.Repeat([]time.Time{noon}, 40) // enough for the cache
 	livetest.Check(t, put(t, s, "a", slices.Repeat([]any{Booked{Guest: "ann"}}, len(want))...))

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
@@ -16,7 +16,7 @@ func TestStoredEventsCannotBeChanged(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	pool := pgtest.New(t)
-	store, err := postgres.New(ctx, pool, postgres.Config{})
+	store, err := pgstore.New(ctx, pool, pgstore.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -75,7 +75,7 @@ func startWithoutTicks(t *testing.T, segments int) *restingApp {
 	a := newRestingApp(t, segments)
 	store, err := a.Open(t.Context())
 	livetest.Check(t, err)
-	livetest.StopTicks(t, store)
+	livetest.StopTicks(t, livetest.Engine(store))
 	a.start()
 	return a
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -132,7 +133,7 @@ func TestErasuresReachWhatHandlersReadThroughAnyStore(t *testing.T) {
 			return app.Store().ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), nil
 		}),
 		"read_page": readThrough(func(ctx context.Context, _ pgx.Tx, _ eventstore.StreamID) (storedEvents, error) {
-			page, err := opened.Log().ReadPage(ctx, eventstore.Position{}, eventstore.Filter{}, 100)
+			page, err := livetest.Engine(opened).Log().ReadPage(ctx, eventstore.Position{}, eventstore.Filter{}, 100)
 			return func(yield func(eventstore.RecordedEvent, error) bool) {
 				for _, e := range page.Events {
 					if !yield(e, nil) {
@@ -171,7 +172,7 @@ func TestDeletionReachesWhatHandlersLoadWithoutApp(t *testing.T) {
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
 	ctx := fx.longContext()
-	store := livetest.Store(t, fx.pool, postgres.Config{})
+	store := livetest.Store(t, fx.pool, pgstore.Config{})
 	notes := aggregate.NewRepository(store, aggregate.Define("note", Notebook.Evolve, eventstore.NewCatalog(eventstore.TypeOf[Noted]("note.noted"))))
 	log := copyingLog("copied", true, func(ctx context.Context, _ pgx.Tx, id string) (string, error) {
 		if id == "guest" { // fills the memory of statements, which must not hide the later load

@@ -28,7 +28,7 @@ func TestForgetReachesGroupedAppends(t *testing.T) {
 	tx, err := fx.pool.Begin(ctx)
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(ctx) }()
-	_, err = livetest.InTx(store, tx).Append(ctx, write)
+	_, err = livetest.InTx(livetest.Engine(store), tx).Append(ctx, write)
 	livetest.Check(t, err)
 	var blocked errgroup.Group
 	for range 4 {

@@ -108,9 +108,9 @@ func TestForgetRebuildsProjectionsOfATopic(t *testing.T) {
 			app.Publish("cards", channel)
 			store, err := fx.start(app).Open(t.Context())
 			if livetest.Check(t, err); catchUp {
-				cfg.CatchUp = store.Log()
+				cfg.CatchUp = livetest.Engine(store).Log()
 			}
-			topic, err := delivery.NewSubscription(store.Outbox(), channel, cfg)
+			topic, err := delivery.NewSubscription(livetest.Engine(store).Outbox(), channel, cfg)
 			livetest.Check(t, err)
 			projections := []projection.Definition{cardView("async", 1, false), mailingList("called", true, true), mailingList("rebuilt", true, false)}
 			livetest.Check(t, projection.Install(t.Context(), fx.pool, projections...))

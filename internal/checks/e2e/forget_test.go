@@ -16,9 +16,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -160,7 +160,7 @@ func TestErasuresAreReappliedAfterARestore(t *testing.T) {
 
 	fx.pool = pgtest.Empty(t)
 	fx.runPGClient("pg_restore", backup)
-	_, err := postgres.SetEpoch(t.Context(), fx.pool, "daybook", postgres.EpochNew)
+	_, err := pgstore.SetEpoch(t.Context(), fx.pool, "daybook", pgstore.EpochNew)
 	livetest.Check(t, err)
 	if added, err := erasure.New(fx.pool, "").Import(t.Context(), &list); added != 1 || err != nil {
 		t.Fatalf("imported %d: %v", added, err)

@@ -52,8 +52,8 @@ func TestImportedPayloadsAreCheckedAtTheNextStart(t *testing.T) {
 	f := newDeployFixture(t)
 	current := finePaid[paidAmount]()
 	f.deploy(current)
-	importValues(t, f.store, "fine", current, slices.Repeat([]any{paidAmount{1}}, 1100)...) // more events than a normal start-up check reads
-	importValues(t, f.store, "fine", finePaid[paidNoted](), paidNoted{1, "late"})
+	importValues(t, f.store.Public(), "fine", current, slices.Repeat([]any{paidAmount{1}}, 1100)...) // more events than a normal start-up check reads
+	importValues(t, f.store.Public(), "fine", finePaid[paidNoted](), paidNoted{1, "late"})
 	f.wantRefused(current, `"Note"`)
 	f.deploy(finePaid[paidNoted]())
 
@@ -61,7 +61,7 @@ func TestImportedPayloadsAreCheckedAtTheNextStart(t *testing.T) {
 	if f.deploy(finePaid[paidNoted]()); f.recordedShapes() != checked {
 		t.Error("the import was checked twice")
 	}
-	importValues(t, f.store, "fine", current, paidAmount{1})
+	importValues(t, f.store.Public(), "fine", current, paidAmount{1})
 	f.deploy(current) // a rollback still starts
 }
 
@@ -69,7 +69,7 @@ func TestImportedPayloadsAreCheckedForConsumers(t *testing.T) {
 	f := newDeployFixture(t)
 	shapes := preflight.Shapes{Projections: []projection.Definition{fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum })}}
 	livetest.Check(t, f.checkShapes(shapes))
-	importValues(t, f.store, "fine", finePaid[paidAmount](), paidAmount{1})
+	importValues(t, f.store.Public(), "fine", finePaid[paidAmount](), paidAmount{1})
 	if err := f.checkShapes(shapes); !errors.Is(err, daybook.ErrIncompatibleChange) {
 		t.Errorf("got %v, want a refusal", err)
 	}

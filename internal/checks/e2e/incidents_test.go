@@ -149,7 +149,7 @@ func TestReadersWaitWhileTheLogIsUnsafe(t *testing.T) {
 	_, err = app.WithTx(slow).Send(t.Context(), "1", apptest.Place{Cents: 1})
 	livetest.Check(t, err)
 	apptest.PlaceOrder(t, app, "2")
-	if head, err := store.SafeHead(t.Context()); err != nil || !head.IsZero() {
+	if head, err := livetest.Engine(store).SafeHead(t.Context()); err != nil || !head.IsZero() {
 		t.Fatalf("the safe head is %v (error %v), want it before the open append", head, err)
 	}
 	livetest.Check(t, slow.Commit(t.Context()))

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
@@ -83,13 +84,13 @@ func onEachStore(t *testing.T, test func(*testing.T, aggregate.Store, snapshot.S
 		test(t, store, store.Snapshots())
 	})
 	t.Run("postgres", func(t *testing.T) {
-		store := livetest.Store(t, pgtest.New(t), postgres.Config{})
+		store := livetest.Store(t, pgtest.New(t), pgstore.Config{})
 		test(t, store, store.Snapshots())
 	})
 	t.Run("partitions", func(t *testing.T) {
 		pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
 		livetest.Exec(t, pool, "SELECT daybook.ensure_ranges(12)")
-		store := livetest.Store(t, pool, postgres.Config{})
+		store := livetest.Store(t, pool, pgstore.Config{})
 		test(t, store, store.Snapshots())
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
@@ -134,7 +134,7 @@ func TestChangedCodeLoadsTheStateOfAReplay(t *testing.T) {
 			t.Errorf("%s: loaded %+v, error %v", id, got, err)
 		}
 	}
-	mustHandleTill(t, aggregate.NewRepository(livetest.Store(t, f.pool, postgres.Config{}), tillType), "new-field", tillEmits(events...))
+	mustHandleTill(t, aggregate.NewRepository(livetest.Store(t, f.pool, pgstore.Config{}), tillType), "new-field", tillEmits(events...))
 	wantPayments("new-field")
 
 	notCounting := release(func(s counted, e tillEvent) counted { return counted{Till: s.Till.evolve(e)} })
@@ -161,7 +161,7 @@ func TestOpeningEventThatOverwritesANewFieldIsLogged(t *testing.T) {
 		Payments int
 	}
 	f := newDeployFixture(t)
-	mustHandleTill(t, aggregate.NewRepository(livetest.Store(t, f.pool, postgres.Config{}), tillType), "a",
+	mustHandleTill(t, aggregate.NewRepository(livetest.Store(t, f.pool, pgstore.Config{}), tillType), "a",
 		tillEmits(tillPaid{3}, tillCarried{map[string]int{"secret": 3}}))
 	for _, overwrites := range []bool{false, true} {
 		var r *aggregate.Repository[counted, tillEvent]

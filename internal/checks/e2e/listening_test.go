@@ -42,7 +42,7 @@ func TestAPIListensOnlyForAReaderOfTheLog(t *testing.T) {
 	livetest.Check(t, workers.Migrate(t.Context()))
 	store, err := workers.Open(t.Context())
 	livetest.Check(t, err)
-	livetest.StopTicks(t, store)
+	livetest.StopTicks(t, livetest.Engine(store))
 	apptest.Start(t, workers)
 	var listens listenCounter
 	cfg := pool.Config()
@@ -69,7 +69,7 @@ func TestAPIListensOnlyForAReaderOfTheLog(t *testing.T) {
 		t.Errorf("the API has listened %d times, and its store is %s: %s", listens.Load(), h.State, h.Reason)
 	}
 
-	livetest.Check(t, store.Log().Wait(ctx, eventstore.Position{}))
+	livetest.Check(t, livetest.Engine(store).Log().Wait(ctx, eventstore.Position{}))
 	livetest.Eventually(t, "the API listens for its reader", func() bool { return listens.Load() > 0 })
 }
 

@@ -116,7 +116,7 @@ func TestDecidingLocalStepDoesNotHoldTheSafeHead(t *testing.T) {
 	r.onLend = func(Lend) error {
 		if calls.Add(1) == 2 { // the first step is decided
 			store, _ := r.Open(t.Context())
-			if blocker, blocked, err := store.Blocker(t.Context()); blocked || err != nil {
+			if blocker, blocked, err := livetest.Engine(store).Blocker(t.Context()); blocked || err != nil {
 				t.Errorf("the safe head is held by %v (error %v)", blocker, err)
 			}
 		}

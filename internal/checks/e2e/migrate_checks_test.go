@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -28,7 +27,6 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 	pool := pgtest.Empty(t)
 	app := daybook.New(pool, daybook.Config{
 		MaxConns: 3, Roles: []daybook.Role{"wroker", daybook.Messaging}, Projections: projection.Config{BatchSize: -1},
-		Store: postgres.Config{Routes: []eventstore.Route{{Topic: "unsent"}}},
 	})
 	orders := daybook.Aggregate(app, apptest.OrderType)
 	daybook.Aggregate(app, apptest.OrderType)
@@ -53,7 +51,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 		apptest.WantError(t, err, "Config.MaxConns: 3", `"wroker"`, "BatchSize: -1", `aggregate "order" is registered twice`,
 			"order.place-again", "not from this App", `"order_status" version 1 is registered twice`, "argument 3 is nil",
 			`StoreSchema: "other"`, "unversioned", "Bad Name", "Ship", "definition 2 is nil", `"daily"`, "the broker is nil",
-			"reserved", "second broker", "two routes", `"odrers"`, "inbox", `"unsent"`)
+			"reserved", "second broker", "two routes", `"odrers"`, "inbox")
 		if _, ok := errors.AsType[*saga.DefinitionError](err); !ok {
 			t.Error("the error does not wrap a saga.DefinitionError")
 		}

@@ -132,7 +132,7 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 		agrees("admin.Status", b.Name, stored(b.Version, b.Role == "shadow"), got)
 	}
 
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, orders, audit)
+	runner, err := projection.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{}, orders, audit)
 	livetest.Check(t, err)
 	lags, err := runner.Lag(ctx)
 	if err != nil || len(lags) != 2 {
@@ -142,7 +142,7 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 		agrees("projection.Lag", l.Projection, l.Version, standing{l.Applied.Ordinal(), int64(l.Parked), l.Owner, l.Behind > 0 && l.Age > 0})
 	}
 
-	relay, err := delivery.NewRelay(pool, store.Outbox(), broker, delivery.Config{})
+	relay, err := delivery.NewRelay(pool, livetest.Engine(store).Outbox(), broker, delivery.Config{})
 	livetest.Check(t, err)
 	lag, err := relay.Lag(ctx)
 	livetest.Check(t, err)

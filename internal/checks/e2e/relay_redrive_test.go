@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -38,7 +38,7 @@ func TestRelayFinishesRedriveOfDiscardedDeadLetters(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	ctx, pool := t.Context(), pgtest.New(t)
-	relay, err := delivery.NewRelay(pool, livetest.Store(t, pool, postgres.Config{}).Outbox(), new(fixablePublisher), delivery.Config{
+	relay, err := delivery.NewRelay(pool, livetest.Store(t, pool, pgstore.Config{}).Outbox(), new(fixablePublisher), delivery.Config{
 		Classify: func(error) eventstore.FailureKind { return eventstore.Permanent },
 	})
 	livetest.Check(t, err)
@@ -71,7 +71,7 @@ func TestRelayRedrivesWithoutPauses(t *testing.T) {
 	const keys = 300 // at two items per poll, they would exceed livetest.Timeout
 	ctx, pool := t.Context(), pgtest.New(t)
 	publisher := new(fixablePublisher)
-	relay, err := delivery.NewRelay(pool, livetest.Store(t, pool, postgres.Config{}).Outbox(), publisher, delivery.Config{
+	relay, err := delivery.NewRelay(pool, livetest.Store(t, pool, pgstore.Config{}).Outbox(), publisher, delivery.Config{
 		Classify: func(error) eventstore.FailureKind { return eventstore.Permanent },
 	})
 	livetest.Check(t, err)

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -32,7 +32,7 @@ import (
 type receiptFixture struct {
 	t      *testing.T
 	pool   *pgxpool.Pool
-	store  *postgres.Store
+	store  *pgstore.Store
 	app    *daybook.App
 	ops    *admin.Projections
 	emit   func(ctx context.Context, tx pgx.Tx, key string) error
@@ -43,7 +43,7 @@ func newReceiptFixture(t *testing.T) *receiptFixture {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
-	r := &receiptFixture{t: t, pool: pool, store: livetest.Store(t, pool, postgres.Config{}), ops: admin.New(pool, "")}
+	r := &receiptFixture{t: t, pool: pool, store: livetest.Store(t, pool, pgstore.Config{}), ops: admin.New(pool, "")}
 	r.app = apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
 	r.emit = r.emitInTx
 	return r

@@ -169,8 +169,7 @@ func TestDeniedReadsAreCountedAsFaults(t *testing.T) {
 	stream := eventstore.NewStreamID("order", "1")
 	for table, read := range map[string]read{
 		"event_tags": func(ctx context.Context, s *postgres.Store) error {
-			//lint:ignore SA1019 ReadTagged is deprecated only for applications.
-			return s.ReadTagged(ctx, tagging.Query{Types: []string{"order.placed"}}, nil)
+			return livetest.Engine(s).ReadTagged(ctx, tagging.Query{Types: []string{"order.placed"}}, nil)
 		},
 		"stream_snapshots": func(ctx context.Context, s *postgres.Store) error {
 			_, _, err := s.Snapshots().Load(ctx, stream, "v1", 0)

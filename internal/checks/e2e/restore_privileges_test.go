@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -50,7 +51,7 @@ func TestPrivilegesAreStatedAgainAfterARestoreWithoutThem(t *testing.T) {
 	owner := pgtest.Empty(t)
 	fx.pool = owner
 	fx.runPGClient("pg_restore", "--no-owner", "--no-acl", backup)
-	_, err = postgres.SetEpoch(t.Context(), owner, "", postgres.EpochKeep)
+	_, err = pgstore.SetEpoch(t.Context(), owner, "", pgstore.EpochKeep)
 	livetest.Check(t, err)
 	wantPrivilegeFindings(t, owner, "privilege-excess:PUBLIC", "privilege-missing:PUBLIC")
 	livetest.Check(t, postgres.Migrate(t.Context(), owner, postgres.MigrateConfig{}))

@@ -19,10 +19,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -57,7 +57,7 @@ var renameAmount = eventstore.RenameField(1, "Amount", "Sum")
 type deployFixture struct {
 	*testing.T
 	pool     *pgxpool.Pool
-	store    *postgres.Store
+	store    *pgstore.Store
 	log      *livetest.LogBuffer
 	category string
 }
@@ -65,7 +65,7 @@ type deployFixture struct {
 func newDeployFixture(t *testing.T) deployFixture {
 	t.Parallel()
 	pool := pgtest.New(t)
-	return deployFixture{t, pool, livetest.Store(t, pool, postgres.Config{}), new(livetest.LogBuffer), "fine"}
+	return deployFixture{t, pool, livetest.Store(t, pool, pgstore.Config{}), new(livetest.LogBuffer), "fine"}
 }
 
 func (f deployFixture) encode(catalog *eventstore.Catalog, events ...any) eventstore.Write {

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/tagsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -74,11 +75,11 @@ func (c club) encoded(events ...eventstore.Event[any]) (list []eventstore.Record
 func storeImport(t *testing.T, pool *pgxpool.Pool, events []eventstore.RecordedEvent, inTx ...livetest.InlineFunc) string {
 	t.Helper()
 	var log livetest.LogBuffer
-	cfg := postgres.Config{Logger: log.Logger()}
+	cfg := pgstore.Config{Logger: log.Logger()}
 	if len(inTx) > 0 {
 		cfg.Inline = inTx[0]
 	}
-	_, err := livetest.Store(t, pool, cfg).Import(t.Context(), withoutErrors(events), postgres.ImportConfig{})
+	_, err := livetest.Store(t, pool, cfg).Import(t.Context(), withoutErrors(events), pgstore.ImportConfig{})
 	livetest.Check(t, err)
 	return log.String()
 }

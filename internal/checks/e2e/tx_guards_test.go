@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -208,7 +209,7 @@ func TestTxCommitWakesConsumers(t *testing.T) {
 	channel := make(chan string, 1)
 	cfg := pool.Config()
 	cfg.ConnConfig.Tracer = listenTracer(channel)
-	livetest.Start(t, livetest.Store(t, livetest.Connect(t, cfg), postgres.Config{Schema: "shop"}).Run)
+	livetest.Start(t, livetest.Store(t, livetest.Connect(t, cfg), pgstore.Config{Schema: "shop"}).Run)
 	listener, err := pgx.ConnectConfig(t.Context(), pool.Config().ConnConfig)
 	livetest.Check(t, err)
 	defer listener.Close(context.Background())

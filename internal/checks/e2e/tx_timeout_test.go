@@ -32,8 +32,7 @@ func TestTxThatStaysOpenIsEnded(t *testing.T) {
 		unwatched.send(t, "unwatched", apptest.Place{Cents: 1})
 		store, openErr := other.Open(t.Context())
 		livetest.Check(t, openErr)
-		//lint:ignore SA1019 CallerTx is deprecated only for applications.
-		store.CallerTx().Close() // leaves the transaction to the server, as a frozen process would
+		livetest.Engine(store).CallerTx().Close() // leaves the transaction to the server, as a frozen process would
 		busy.send(t, "busy", apptest.Place{Cents: 1})
 		if err := busy.exec("SELECT pg_sleep(60)"); err == nil {
 			t.Error("the busy transaction was not ended")

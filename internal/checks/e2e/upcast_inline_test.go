@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -26,7 +26,7 @@ type inlineFixture struct {
 func newInlineFixture(t *testing.T, events *eventstore.Catalog, first any) inlineFixture {
 	t.Parallel()
 	pool := pgtest.New(t)
-	f := inlineFixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	f := inlineFixture{t, pool, livetest.Store(t, pool, pgstore.Config{})}
 	appendTab(t, f.plainStore, "1", encodeTab(t, events, first))
 	return f
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -101,7 +101,7 @@ func TestOverwrittenMetadataKeepsARenameVisible(t *testing.T) {
 	t.Parallel()
 	events := encodeTab(t, newTabEvents, charged{1})
 	events[0].Metadata = eventstore.Metadata{Actor: "ann", Headers: map[string]string{"a": "b"}}
-	for _, store := range []eventstore.Store{memory.New(memory.Config{}), livetest.Store(t, pgtest.New(t), postgres.Config{})} {
+	for _, store := range []eventstore.Store{memory.New(memory.Config{}), livetest.Store(t, pgtest.New(t), pgstore.Config{})} {
 		appendTab(t, store, "1", events)
 		var got eventstore.EventData
 		for e, err := range store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{Types: []string{"tab.ordered"}}) {
@@ -126,7 +126,7 @@ func TestTypeFiltersSelectReplacingEvents(t *testing.T) {
 	t.Parallel()
 	stream, events := eventstore.NewStreamID("tab", "1"), encodeTab(t, newTabEvents, charged{1}, tipped{2})
 	events = append(events, eventstore.EventData{Type: "tab.copied", Metadata: events[0].Metadata})
-	inMemory, store := memory.New(memory.Config{}), livetest.Store(t, pgtest.New(t), postgres.Config{})
+	inMemory, store := memory.New(memory.Config{}), livetest.Store(t, pgtest.New(t), pgstore.Config{})
 	appendTab(t, inMemory, "1", events)
 	appendTab(t, store, "1", events)
 	for name, want := range map[string][]string{

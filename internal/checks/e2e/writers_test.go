@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -66,7 +66,7 @@ func TestInlineViewGetsTheEventsOfEveryWriter(t *testing.T) {
 	apptest.PlaceOrder(t, script, "1")
 	placed, err := apptest.Events.Encode(apptest.Placed{})
 	livetest.Check(t, err)
-	_, err = livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", "2"), eventstore.NoStream, placed))
+	_, err = livetest.Store(t, pool, pgstore.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", "2"), eventstore.NoStream, placed))
 	livetest.Check(t, err)
 
 	livetest.Check(t, apptest.WaitIdle(t, service))

@@ -77,7 +77,7 @@ func (p payloadProgram) run(t *testing.T) {
 		}
 	}
 	newRunner := func() *projection.Runner {
-		runner, err := projection.NewRunner(pool, store.Log(), projection.Config{
+		runner, err := projection.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{
 			BatchSize: p.BatchSize, Observer: batches, Attempts: 1000, RetryBase: 50 * time.Millisecond, RetryCap: 200 * time.Millisecond,
 			Classify: func(error) eventstore.FailureKind { return eventstore.Transient },
 		}, views...)

@@ -86,7 +86,7 @@ func (p scanProgram) run(t *testing.T) {
 	}
 
 	commits := &scanCommits{Observer: start, ends: map[string][]int64{}}
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{
+	runner, err := projection.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{
 		BatchSize: p.BatchSize, Observer: commits, Attempts: 1000, RetryBase: 50 * time.Millisecond, RetryCap: 200 * time.Millisecond,
 		Classify: func(error) eventstore.FailureKind { return eventstore.Transient },
 	}, views...)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -166,7 +166,7 @@ func TestWholeAppendsInTheQueueOfAnInlineView(t *testing.T) {
 	w := newWholeWorld(t, wholeOne(wholeInline), wholeHooks{})
 	w.append(w.app.Store(), wholeAppend{Events: 2})
 	livetest.Exec(t, w.pool, "SELECT daybook.track_inline(); UPDATE daybook.projection_versions SET tracked = true")
-	older := livetest.Store(t, w.pool, postgres.Config{})
+	older := livetest.Store(t, w.pool, pgstore.Config{})
 	for _, events := range []int{700, 260, 3} {
 		w.append(older, wholeAppend{Events: events, Streams: 3})
 		w.append(w.app.Store(), wholeAppend{Events: 10})

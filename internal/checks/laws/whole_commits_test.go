@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -98,7 +98,7 @@ func TestWholeCommitWithTheAppendOfAHook(t *testing.T) {
 	program.BatchSize = 1
 	w := newWholeWorld(t, program, wholeHooks{})
 	writes := w.writes(wholeAppend{Events: 2, Streams: 2})
-	hooked := livetest.Store(t, w.pool, postgres.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
+	hooked := livetest.Store(t, w.pool, pgstore.Config{Inline: livetest.InlineFunc(func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
 		_, err := w.app.WithTx(tx).Append(ctx, writes[1])
 		return err
 	})})
@@ -197,7 +197,7 @@ func TestWholeCommitsInTheQueueOfAnInlineView(t *testing.T) {
 	w := newWholeWorld(t, wholeOne(wholeInline), wholeHooks{})
 	w.append(w.app.Store(), wholeAppend{Events: 2})
 	livetest.Exec(t, w.pool, "SELECT daybook.track_inline(); UPDATE daybook.projection_versions SET tracked = true")
-	older := livetest.Store(t, w.pool, postgres.Config{})
+	older := livetest.Store(t, w.pool, pgstore.Config{})
 	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) (err error) {
 		for _, write := range w.writes(wholeAppend{Events: 700, Streams: 20}) {
 			err = errors.Join(err, pgx.BeginFunc(t.Context(), tx, func(savepoint pgx.Tx) error {

@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -41,7 +41,7 @@ func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store))
 		pool := pgtest.New(t, pgtest.WithMaxConns(24))
 		var stores [2]aggregate.Store
 		for i := range stores {
-			store := livetest.Store(t, pool, postgres.Config{MaxConns: 12})
+			store := livetest.Store(t, pool, pgstore.Config{MaxConns: 12})
 			stores[i] = store
 		}
 		test(t, stores)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -25,7 +26,7 @@ var cleanup = feature{
 	name: "cleanup",
 	fill: func(t *tenant) {
 		t.outside.advanceTo(-30 * time.Minute)
-		_, err := t.shop().store(t).Outbox().Clean(t.Context(), time.Minute)
+		_, err := livetest.Engine(t.shop().store(t)).Outbox().Clean(t.Context(), time.Minute)
 		t.must(err)
 	},
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -82,7 +82,7 @@ func (t *tenant) addTenantsTo(pools databases) {
 
 func (t *tenant) transferWith(pool *pgxpool.Pool, f func(transfer.Database) error) {
 	t.Helper()
-	store, err := postgres.New(t.Context(), pool, postgres.Config{MaxConns: 2, Logger: t.config().Logger})
+	store, err := pgstore.New(t.Context(), pool, pgstore.Config{MaxConns: 2, Logger: t.config().Logger})
 	t.must(err)
 	defer store.Close()
 	t.must(f(transfer.Database{Pool: pool, Store: store, Schema: "daybook", Progress: func(string, int64, int64) {}}))

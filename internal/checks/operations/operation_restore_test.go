@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -23,7 +23,7 @@ var dumpAndRestore = operation{
 			copies[name] = pgtest.Empty(t.T, pgtest.WithShortCaches())
 			t.runClient("pg_dump", s.pool, "--format=custom", "--file="+file)
 			t.runClient("pg_restore", copies[name], file)
-			_, err := postgres.SetEpoch(ctx, copies[name], "", postgres.EpochKeep)
+			_, err := pgstore.SetEpoch(ctx, copies[name], "", pgstore.EpochKeep)
 			t.must(err)
 		}
 		t.world.deployment = t.deploy(copies, t.broker)

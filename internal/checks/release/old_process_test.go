@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -260,7 +261,7 @@ SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE datname 
 		api.do(line, line+" ok")
 	}
 	livetest.Exec(s, s.pool, "UPDATE daybook.timers SET due_at = now(), visible_at = now() WHERE queue = 'saga:interest'")
-	_, err := livetest.Store(s, s.pool, postgres.Config{}).Outbox().Clean(s.Context(), time.Hour) // any process may ask the database for this
+	_, err := livetest.Store(s, s.pool, pgstore.Config{}).Outbox().Clean(s.Context(), time.Hour) // any process may ask the database for this
 	livetest.Check(s, err)
 	before := s.rows()
 

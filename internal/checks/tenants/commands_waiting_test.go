@@ -17,11 +17,11 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -151,7 +151,7 @@ func TestSuspendedTenantKeepsOnlyItsOwnKeys(t *testing.T) {
 	want := livetest.QueryColumn[string](t, a.pool, keysSQL, "acme/%")
 
 	var hours atomic.Int64
-	store, err := postgres.New(t.Context(), a.pool, postgres.Config{
+	store, err := pgstore.New(t.Context(), a.pool, pgstore.Config{
 		KeepKeys: time.Second, Clock: func() time.Time { return time.Now().Add(time.Duration(hours.Add(1)) * time.Hour) },
 	})
 	livetest.Check(t, err)

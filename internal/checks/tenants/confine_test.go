@@ -316,7 +316,7 @@ func TestApplicationRoleSeesTheTenantItNames(t *testing.T) {
 			livetest.Check(t, err)
 			all = append(all, e.Metadata.Tenant)
 		}
-		page, err := store.Log().ReadPage(ctx, eventstore.Position{}, eventstore.Filter{}, 10)
+		page, err := livetest.Engine(store).Log().ReadPage(ctx, eventstore.Position{}, eventstore.Filter{}, 10)
 		for _, e := range page.Events {
 			paged = append(paged, e.Metadata.Tenant)
 		}

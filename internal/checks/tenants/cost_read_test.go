@@ -109,7 +109,7 @@ func TestReadOfTenantCostsWhatTheTenantHas(t *testing.T) {
 			livetest.Check(t, err)
 			r := browse.Reader{DB: pool, Schema: "daybook"}
 			var tail []int64
-			_, err = r.Tail(t.Context(), store, browse.TailQuery{Tenant: "a", Last: 50}, func(e browse.Event) error {
+			_, err = r.Tail(t.Context(), livetest.Engine(store), browse.TailQuery{Tenant: "a", Last: 50}, func(e browse.Event) error {
 				tail = append(tail, e.Position.Ordinal())
 				return nil
 			})

@@ -12,10 +12,10 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -86,8 +86,7 @@ SELECT EXISTS (SELECT FROM daybook.segments g, daybook.events e WHERE g.consumer
 		store, err := s.Apps()["s2"].Open(acme)
 		livetest.Check(t, err)
 		earlier := eventlog.Origin{Claim: &tenantsql.Claim{Schema: "daybook", Tenant: "acme", Number: 1}}
-		//lint:ignore SA1019 Origin is deprecated only for applications.
-		_, err = store.Import(t.Context(), store.ReadAll(daybook.AllTenants(t.Context()), eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{Origin: earlier})
+		_, err = livetest.Engine(store).Import(t.Context(), store.ReadAll(daybook.AllTenants(t.Context()), eventstore.Position{}, eventstore.Filter{}), pgstore.ImportConfig{Origin: earlier})
 		wantIs(t, err, tenantsql.ErrTakenOver)
 	})
 	t.Run("cancel while the target fails", func(t *testing.T) {
@@ -166,7 +165,7 @@ func TestTailEndsWhenItsTenantLeaves(t *testing.T) {
 	defer cancel()
 	store, err := app.Open(ctx)
 	livetest.Check(t, err)
-	_, err = browse.Reader{DB: pool, Schema: "daybook"}.Tail(ctx, store, browse.TailQuery{Tenant: "acme", Last: 1, Follow: true}, func(browse.Event) error {
+	_, err = browse.Reader{DB: pool, Schema: "daybook"}.Tail(ctx, livetest.Engine(store), browse.TailQuery{Tenant: "acme", Last: 1, Follow: true}, func(browse.Event) error {
 		_, err := pool.Exec(ctx, `UPDATE daybook.tenants SET state = 'left'`)
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -79,8 +80,8 @@ func newLimitedStore(t *testing.T) *limitedStore {
 	return s
 }
 
-func (s *limitedStore) store() *postgres.Store {
-	return livetest.Store(s.t, s.pool, postgres.Config{})
+func (s *limitedStore) store() *pgstore.Store {
+	return livetest.Store(s.t, s.pool, pgstore.Config{})
 }
 
 func (s *limitedStore) files() transfer.Database {

@@ -136,7 +136,7 @@ func TestAScopeDoesNotBypassATopic(t *testing.T) {
 	livetest.Check(t, err)
 	view := scopeView("cards", projection.On(projection.ByStream, w.unordered))
 	livetest.Check(t, projection.Install(ctx, w.pool, view))
-	runner, err := projection.NewRunner(w.pool, withoutCash{store.Log()}, projection.Config{}, view)
+	runner, err := projection.NewRunner(w.pool, withoutCash{livetest.Engine(store).Log()}, projection.Config{}, view)
 	livetest.Check(t, err)
 	livetest.Start(t, runner.Run)
 	livetest.Until(t, w.pool, "the view has its row", "SELECT count(*) = 1 FROM readmodels.cards_v1")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -47,7 +47,7 @@ func TestRestoredDirectoryFollowsTheShards(t *testing.T) {
 	s.Close()
 	restored := func(t *testing.T) *pgxpool.Pool {
 		pool := restoreCopy(t, s2, backup)
-		_, err := postgres.SetEpoch(ctx, pool, "", postgres.EpochNew)
+		_, err := pgstore.SetEpoch(ctx, pool, "", pgstore.EpochNew)
 		livetest.Check(t, err)
 		return pool
 	}

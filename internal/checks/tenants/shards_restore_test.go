@@ -17,10 +17,10 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/mover"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -130,7 +130,7 @@ func TestRestoreAcrossAMove(t *testing.T) {
 	restored := func(t *testing.T, sql string) *pgxpool.Pool {
 		pool := restoreCopy(t, target, backup)
 		livetest.Exec(t, pool, sql)
-		_, err := postgres.SetEpoch(ctx, pool, "", postgres.EpochNew)
+		_, err := pgstore.SetEpoch(ctx, pool, "", pgstore.EpochNew)
 		livetest.Check(t, err)
 		return pool
 	}
@@ -210,7 +210,7 @@ INSERT INTO daybook.tenant_moves (tenant, pause_ends) VALUES ('acme', now())`)
 			"daybook --shard s1 tenant export acme FILE", "--discard-writes")
 		var saved bytes.Buffer
 		_, err = transfer.Database{
-			Pool: s1, Store: livetest.Store(t, s1, postgres.Config{}), Schema: "daybook", Tenant: "acme", Progress: func(string, int64, int64) {},
+			Pool: s1, Store: livetest.Store(t, s1, pgstore.Config{}), Schema: "daybook", Tenant: "acme", Progress: func(string, int64, int64) {},
 		}.Export(ctx, &saved)
 		if err != nil || !strings.Contains(saved.String(), "order-acme/2") {
 			t.Errorf("the export lacks the newer write (error %v):\n%s", err, &saved)
@@ -224,7 +224,7 @@ INSERT INTO daybook.tenant_moves (tenant, pause_ends) VALUES ('acme', now())`)
 		arriving := func(copied string) *pgxpool.Pool {
 			pool := restoreCopy(t, source, target)
 			livetest.Exec(t, pool, `UPDATE daybook.tenants SET state = 'arriving'; UPDATE daybook.tenant_moves SET copied = `+copied)
-			_, err := postgres.SetEpoch(ctx, pool, "", postgres.EpochNew)
+			_, err := pgstore.SetEpoch(ctx, pool, "", pgstore.EpochNew)
 			livetest.Check(t, err)
 			return pool
 		}

@@ -16,9 +16,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"
@@ -72,7 +72,7 @@ type Fixture struct {
 // NewFixture returns a Fixture that ends with the test.
 func NewFixture(t *testing.T) *Fixture {
 	f := &Fixture{t: t, pool: pgtest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
-	store, err := postgres.New(t.Context(), f.pool, postgres.Config{})
+	store, err := pgstore.New(t.Context(), f.pool, pgstore.Config{})
 	f.must(err)
 	t.Cleanup(store.Close)
 	bus.Handle(f.bus, bus.TypeOf[tick]("tick", bus.WithoutKey()), func(context.Context, tick) (bus.Reply, error) {
@@ -188,7 +188,7 @@ func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 	if err != nil {
 		return got, err
 	}
-	store, err := postgres.New(ctx, f.pool, postgres.Config{Inline: projection.ForStore(view)})
+	store, err := pgstore.New(ctx, f.pool, pgstore.Config{Inline: projection.ForStore(view)})
 	f.must(err)
 	defer store.Close()
 	_, err = store.Append(ctx, eventstore.To(e.Stream, eventstore.AnyVersion, data))

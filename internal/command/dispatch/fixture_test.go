@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -78,7 +78,7 @@ var (
 type fixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 	bus   *bus.Bus
 	tills *aggregate.Repository[till, event]
 	queue *Queue
@@ -100,7 +100,7 @@ func newFixture(t testing.TB, opts ...pgtest.Option) *fixture {
 }
 
 func openFixture(ctx context.Context, pool *pgxpool.Pool) (*fixture, error) {
-	store, err := postgres.New(ctx, pool, postgres.Config{})
+	store, err := pgstore.New(ctx, pool, pgstore.Config{})
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox"
@@ -27,7 +27,7 @@ const relayTimeout = livetest.Timeout
 type relayFixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 }
 
 func newRelayFixture(t testing.TB, opts ...pgtest.Option) *relayFixture {
@@ -38,7 +38,7 @@ func newRelayFixture(t testing.TB, opts ...pgtest.Option) *relayFixture {
 // openRelayFixture opens a store that publishes the events of category "routed" on topic "events".
 func openRelayFixture(t testing.TB, pool *pgxpool.Pool) *relayFixture {
 	t.Helper()
-	store := livetest.Store(t, pool, postgres.Config{
+	store := livetest.Store(t, pool, pgstore.Config{
 		Routes: []eventstore.Route{{Topic: "events", Categories: []string{"routed"}}},
 	})
 	return &relayFixture{t, pool, store}

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/tracelog"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -42,7 +42,7 @@ func TestSubscribedViewAndItsRelayCommitOnDemand(t *testing.T) {
 	cfg := pgtest.New(t).Config()
 	cfg.ConnConfig.Tracer = countCheckpoints(&checkpoints)
 	pool := livetest.Connect(t, cfg)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{Routes: []eventstore.Route{{Topic: "counts", Categories: []string{"routed"}}}})
+	store, err := pgstore.New(t.Context(), pool, pgstore.Config{Routes: []eventstore.Route{{Topic: "counts", Categories: []string{"routed"}}}})
 	livetest.Check(t, err)
 	t.Cleanup(store.Close)
 	livetest.StopTicks(t, store)

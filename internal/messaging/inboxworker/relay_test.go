@@ -16,8 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	relays "github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -79,7 +79,7 @@ func (c *rejectingPublisher) attempts(payload string) int {
 // shop is the publishing service. It has a relay, and a store in a separate database.
 type shop struct {
 	*fixture
-	store    *postgres.Store
+	store    *pgstore.Store
 	shopPool *pgxpool.Pool
 	letters  *deadletter.Letters
 	broker   *rejectingPublisher
@@ -88,7 +88,7 @@ type shop struct {
 func newShop(t *testing.T, fx *fixture, publisher message.Publisher) *shop {
 	t.Helper()
 	pool := livetest.RuntimeRole(t, pgtest.New(t), "")
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	letters, err := deadletter.New(pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -23,7 +23,7 @@ func TestOverviewOfALongStreamReadsBoundedRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	cfg := pool.Config()
 	cfg.MaxConns = 1 // a connection can flush only its own statistics
 	reading := livetest.Connect(t, cfg)

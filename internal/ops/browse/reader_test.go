@@ -14,17 +14,18 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // newStore has small table partitions and a schema name that needs quotes.
-func newStore(t *testing.T) (Reader, *postgres.Store, *pgxpool.Pool) {
+func newStore(t *testing.T) (Reader, *pgstore.Store, *pgxpool.Pool) {
 	t.Parallel()
 	const schema = "Day-Book"
 	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
-	return Reader{DB: pool, Schema: schema}, livetest.Store(t, pool, postgres.Config{Schema: schema}), pool
+	return Reader{DB: pool, Schema: schema}, livetest.Store(t, pool, pgstore.Config{Schema: schema}), pool
 }
 
 func add(t *testing.T, store eventstore.Appender, stream, correlation string, n int) {

@@ -8,12 +8,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
@@ -43,7 +43,7 @@ func (q TailQuery) ofTenant(after, through int64) eventlog.TenantQuery {
 
 // Tail emits events in log order. It reads only up to the safe head, so it cannot skip an event that commits late.
 // It returns the position to resume after, or -1 if there is none.
-func (r Reader) Tail(ctx context.Context, store *postgres.Store, q TailQuery, emit func(Event) error) (int64, error) {
+func (r Reader) Tail(ctx context.Context, store *pgstore.Store, q TailQuery, emit func(Event) error) (int64, error) {
 	filter := eventstore.Filter{Categories: q.Categories, Types: q.Types, PageBytes: pagesize.Bytes}
 	if err := filter.Validate(); err != nil {
 		return -1, err

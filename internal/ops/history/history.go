@@ -21,11 +21,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
 	"github.com/daybook-go/daybook/internal/projection/eventtable"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -39,7 +39,7 @@ const (
 
 // Export describes the history files of one store.
 type Export struct {
-	Store   *postgres.Store
+	Store   *pgstore.Store
 	Pool    *pgxpool.Pool
 	Schema  string
 	Logger  *slog.Logger

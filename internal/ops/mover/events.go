@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // A page is what one transaction stores. It is small, because the target's consumers cannot read past it until it commits.
@@ -126,6 +126,6 @@ func (c *copier) importPage(ctx context.Context, origin eventlog.Origin, page []
 				return
 			}
 		}
-	}, postgres.ImportConfig{Origin: origin})
+	}, pgstore.ImportConfig{Origin: origin})
 	return err
 }

@@ -26,11 +26,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 )
@@ -43,7 +43,7 @@ type Side struct {
 	// Claim has the tenant "" for a store without tenants.
 	tenantsql.Claim
 	Pool  *pgxpool.Pool
-	Store *postgres.Store
+	Store *pgstore.Store
 	Tags  tagadmin.Admin
 	// Remove removes the data of a tenant that has left. If the tenant is returning, it fails while any copy remains.
 	Remove func(ctx context.Context, returning bool) error

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -311,7 +311,7 @@ func TestLagOfSegmentsAddsUpToTheLog(t *testing.T) {
 func TestStalledSafeHead(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
-	store := livetest.Store(t, s.owner, postgres.Config{})
+	store := livetest.Store(t, s.owner, pgstore.Config{})
 	tx, err := s.owner.Begin(t.Context())
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }()

@@ -13,11 +13,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -56,7 +56,7 @@ func Run(ctx context.Context, pool *pgxpool.Pool, schema, confirmed string) (Pla
 	if err := pool.QueryRow(ctx, "SELECT current_database(), "+development.MarkedSQL).Scan(&p.Database, &p.Development); err != nil {
 		return p, err
 	}
-	version, err := postgres.SchemaVersion(ctx, pool, schema)
+	version, err := pgstore.SchemaVersion(ctx, pool, schema)
 	if err != nil || version == 0 {
 		return p, err
 	}

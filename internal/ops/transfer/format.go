@@ -15,9 +15,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -34,7 +34,7 @@ const (
 // Database is the store that an export reads or an import writes.
 type Database struct {
 	Pool   *pgxpool.Pool
-	Store  *postgres.Store
+	Store  *pgstore.Store
 	Schema string
 	// Tenant, if set, limits an export to one tenant. An import gives it the events that have none.
 	Tenant string

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // ImportOptions configures [Database.Import].
@@ -217,8 +218,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 				}
 				seen[e.ID], after = true, e.Position.Ordinal()
 			}
-		}, postgres.ImportConfig{
-			//lint:ignore SA1019 Origin is deprecated only for applications.
+		}, pgstore.ImportConfig{
 			KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle(), Origin: eventlog.Origin{Imports: &marks.imports, Input: new(eventlog.Input)},
 			LeaveOutChanged: left,
 		})

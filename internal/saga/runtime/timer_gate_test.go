@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/saga/store"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -29,7 +29,7 @@ func TestOldMarkDoesNotDelayTimers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		events, err := postgres.New(t.Context(), pool, postgres.Config{})
+		events, err := pgstore.New(t.Context(), pool, pgstore.Config{})
 		must(err)
 		t.Cleanup(events.Close)
 		sg := &Saga{Store: store.Store{Schema: "daybook", Saga: "script"}}

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -220,7 +220,7 @@ func TestEarlyEventsAreStoredOnlyWhileAStartCanFollow(t *testing.T) {
 
 // scriptedBroker is a stream that delivers fixed batches, in another order than the log's.
 type scriptedBroker struct {
-	*postgres.Log
+	*pgstore.Log
 	batches []consumer.Batch
 }
 

@@ -19,8 +19,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/saga"
@@ -302,14 +302,14 @@ func (p *fakeSender) Wait(ctx context.Context, after eventstore.Position) error 
 type scriptFixture struct {
 	t      testing.TB
 	pool   *pgxpool.Pool
-	store  *postgres.Store
+	store  *pgstore.Store
 	sender *fakeSender
 }
 
 func newScriptFixture(t testing.TB, definitions ...testDefinition) *scriptFixture {
 	t.Helper()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	w := &scriptFixture{t, pool, store, newFakeSender()}
 	w.exec("CREATE TABLE sent (n bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, saga text, id text, step text, data bytea, actor text, cause text)")
 	if err := install(t.Context(), pool, definitions...); err != nil {

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -80,7 +80,7 @@ func TestPendingAfterOutboxCleanup(t *testing.T) {
 	setup := func(t *testing.T, start outbox.Start) (*scriptFixture, *delivery.Direct) {
 		t.Parallel()
 		w := newScriptFixture(t, d)
-		w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
+		w.store = livetest.Store(t, w.pool, pgstore.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 		w.open("one")
 		w.must(registry.Register(t.Context(), w.pool, registry.Ref{Name: "outbox-relay", Version: 1}, registry.Spec{Kind: "relay", Segments: 1, Start: w.position(1)}))
 		topic, err := delivery.NewDirect(w.store.Outbox(), delivery.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: start})

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -155,7 +155,7 @@ func TestStartPositionOverABroker(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w, d := newScriptFixture(t), greeters(1, c.declare)[0]
-			w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
+			w.store = livetest.Store(t, w.pool, pgstore.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 			for _, key := range c.before {
 				w.open(key)
 			}
@@ -176,7 +176,7 @@ func TestStartPositionOverABroker(t *testing.T) {
 func TestOutboxIsRetainedUntilTheFirstRun(t *testing.T) {
 	t.Parallel()
 	w, d := newScriptFixture(t), greeters(1, saga.FromNow)[0]
-	w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
+	w.store = livetest.Store(t, w.pool, pgstore.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 	w.open("old")
 	w.must(install(t.Context(), w.pool, d))
 	w.open("new")

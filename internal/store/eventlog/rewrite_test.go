@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -21,7 +21,7 @@ import (
 func besideRewrite(t *testing.T, read func(*pgxpool.Pool) error) error {
 	pool, ctx := pgtest.New(t), t.Context()
 	e := eventstore.EventData{Type: "noted", ContentType: "application/json", Data: []byte("{}")}
-	_, err := livetest.Store(t, pool, postgres.Config{}).Append(ctx, eventstore.To(eventstore.NewStreamID("note", "1"), eventstore.NoStream, e, e, e))
+	_, err := livetest.Store(t, pool, pgstore.Config{}).Append(ctx, eventstore.To(eventstore.NewStreamID("note", "1"), eventstore.NoStream, e, e, e))
 	livetest.Check(t, err)
 	rewrite, err := pool.Begin(ctx)
 	livetest.Check(t, err)

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -47,7 +47,7 @@ func TestViewsRecoverFromReadOnlyConnections(t *testing.T) {
 	}}
 	ctx, direct := t.Context(), pgtest.New(t)
 	check(t, projection.Install(ctx, direct, view))
-	store, err := postgres.New(ctx, direct, postgres.Config{})
+	store, err := pgstore.New(ctx, direct, pgstore.Config{})
 	check(t, err)
 	t.Cleanup(store.Close)
 	event, err := catalog.Encode(deposited{7})

@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/callertx"
 	"github.com/daybook-go/daybook/internal/store/inlining"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // InlineFunc is an inline handler of all events, for the field Inline of postgres.Config. It runs in the transaction of
@@ -42,12 +42,12 @@ func Join(ctx context.Context, tx pgx.Tx) context.Context { return callertx.From
 
 // TxStore calls a store with contexts that join one transaction.
 type TxStore struct {
-	Store *postgres.Store
+	Store *pgstore.Store
 	Tx    pgx.Tx
 }
 
 // InTx returns store inside tx.
-func InTx(store *postgres.Store, tx pgx.Tx) TxStore { return TxStore{store, tx} }
+func InTx(store *pgstore.Store, tx pgx.Tx) TxStore { return TxStore{store, tx} }
 
 func (s TxStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	return s.Store.Append(Join(ctx, s.Tx), writes...)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 // The environment through which Spawn passes a Child to RunChild.
@@ -27,7 +27,7 @@ const (
 // Worker is the child process's view of the [Child] that started it.
 type Worker struct {
 	Pool     *pgxpool.Pool
-	Store    *postgres.Store
+	Store    *pgstore.Store
 	Role, At string
 	// Lease, BatchSize and Extra come from [Child.Options].
 	Lease     time.Duration
@@ -64,7 +64,7 @@ func openWorker(ctx context.Context) (w Worker, err error) {
 	if w.Pool, err = Pool(ctx, os.Getenv(envURL), 8); err != nil {
 		return w, err
 	}
-	w.Store, err = postgres.New(ctx, w.Pool, postgres.Config{})
+	w.Store, err = pgstore.New(ctx, w.Pool, pgstore.Config{})
 	return w, err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -26,9 +27,9 @@ func Check(t testing.TB, err error) {
 }
 
 // Store opens a store that is closed when the test ends.
-func Store(t testing.TB, pool *pgxpool.Pool, cfg postgres.Config) *postgres.Store {
+func Store(t testing.TB, pool *pgxpool.Pool, cfg pgstore.Config) *pgstore.Store {
 	t.Helper()
-	store, err := postgres.New(t.Context(), pool, cfg)
+	store, err := pgstore.New(t.Context(), pool, cfg)
 	Check(t, err)
 	t.Cleanup(store.Close)
 	return store

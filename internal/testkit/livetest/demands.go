@@ -14,15 +14,15 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
 // StopTicks gives the workers of store an interval that no test outlasts, so that only a demand ends their rest. Call it
 // before they start.
-func StopTicks(t testing.TB, store *postgres.Store) {
+func StopTicks(t testing.TB, store *pgstore.Store) {
 	t.Helper()
 	pace := demand.NewPace("test")
 	defer pace.Leave()

@@ -10,12 +10,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
-// Example runs the body of a testable example with a store on a new PostgreSQL database. It prints any error.
-func Example(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error) {
+// Example runs the body of a testable example on a new, migrated PostgreSQL database. It prints any error.
+func Example(f func(ctx context.Context, pool *pgxpool.Pool) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	t := &exampleTB{ctx: ctx}
@@ -23,21 +22,11 @@ func Example(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Sto
 	go func() { // Fatalf exits this goroutine
 		defer close(ended)
 		defer t.runCleanups()
-		if err := runExample(t, f); err != nil {
+		if err := f(ctx, pgtest.New(t)); err != nil {
 			fmt.Println(err)
 		}
 	}()
 	<-ended
-}
-
-func runExample(t *exampleTB, f func(context.Context, *pgxpool.Pool, *postgres.Store) error) error {
-	pool := pgtest.New(t)
-	store, err := postgres.New(t.ctx, pool, postgres.Config{})
-	if err != nil {
-		return err
-	}
-	defer store.Close()
-	return f(t.ctx, pool, store)
 }
 
 // exampleTB implements the part of testing.TB that pgtest uses. It prints failures, which makes the example's

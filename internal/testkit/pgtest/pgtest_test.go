@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -42,7 +42,7 @@ func TestNewIsolatesTests(t *testing.T) {
 			t.Run(fmt.Sprint(i), func(t *testing.T) {
 				t.Parallel()
 				pool := pgtest.New(t)
-				store, err := postgres.New(t.Context(), pool, postgres.Config{})
+				store, err := pgstore.New(t.Context(), pool, pgstore.Config{})
 				if err != nil {
 					t.Fatal(err)
 				}

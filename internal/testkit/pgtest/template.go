@@ -109,7 +109,7 @@ func migrate(ctx context.Context, db database, cfg postgres.MigrateConfig) error
 }
 
 // renewEpoch gives a copy of a template its own epoch, without which a store refuses to open it. The other steps of
-// [postgres.SetEpoch] concern stored rows, of which a template has none.
+// [pgstore.SetEpoch] concern stored rows, of which a template has none.
 func renewEpoch(ctx context.Context, pool *pgxpool.Pool, schema string) error {
 	const sql = `UPDATE {schema}.store SET epoch = gen_random_uuid(), database_oid = d.oid, system_identifier = c.system_identifier
   FROM pg_control_system() c, pg_database d WHERE d.datname = current_database()`

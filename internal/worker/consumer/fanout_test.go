@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
@@ -39,7 +39,7 @@ func newFleet(t *testing.T) *fleet {
 	cfg := f.pool.Config()
 	cfg.ConnConfig.Tracer = f
 	f.traced = livetest.Connect(t, cfg)
-	f.store = livetest.Store(t, f.traced, postgres.Config{})
+	f.store = livetest.Store(t, f.traced, pgstore.Config{})
 	for i := range fleetSize {
 		f.refs = append(f.refs, registry.Ref{Store: "daybook", Name: fmt.Sprint("c", i), Version: 1})
 		livetest.Check(t, registry.Register(t.Context(), f.pool, f.refs[i], registry.Spec{Kind: "projection", Segments: 1}))
@@ -120,7 +120,7 @@ func TestFanoutReadsEachEventOnce(t *testing.T) {
 	}
 	before := rowsRead()
 	reader := f.store
-	f.store = livetest.Store(t, f.pool, postgres.Config{}) // the reader's own commits would need no read
+	f.store = livetest.Store(t, f.pool, pgstore.Config{}) // the reader's own commits would need no read
 	for range 5 {
 		f.append("a", "1", "2", "3")
 		last := f.append("b", "4")
@@ -154,7 +154,7 @@ func TestFanoutOutboxReadersShareThePoll(t *testing.T) {
 	if n := pollAll(eventstore.Position{}); n != 4 { // one read of the log: the head, and a page between two checks of its table partitions
 		t.Errorf("a round of polls took %d statements, want 4", n)
 	}
-	silent := &world{t: t, store: livetest.Store(t, f.pool, postgres.Config{})} // sends no notification
+	silent := &world{t: t, store: livetest.Store(t, f.pool, pgstore.Config{})} // sends no notification
 	pollAll(silent.append("a", "v"))
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -51,7 +51,7 @@ func (s *manualClock) advance(d time.Duration) {
 type world struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
-	store *postgres.Store
+	store *pgstore.Store
 	// handle, if set, is called for each event after its row is inserted.
 	handle func(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error
 	// untimedInserts keeps a slow database from using up Config.Timeout before handle is called.
@@ -61,7 +61,7 @@ type world struct {
 func newWorld(t testing.TB) *world {
 	t.Helper()
 	pool := pgtest.New(t)
-	store := livetest.Store(t, pool, postgres.Config{})
+	store := livetest.Store(t, pool, pgstore.Config{})
 	w := &world{t: t, pool: pool, store: store}
 	w.exec("CREATE TABLE seen (n bigint GENERATED ALWAYS AS IDENTITY, position bigint, key text, value text)")
 	w.exec("INSERT INTO daybook.consumers (consumer, version, kind) VALUES ($1, 1, 'projection')", testConsumer)

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -80,7 +81,7 @@ func (s restingStore) wantAsked(t *testing.T, want string) {
 func TestReadingsShowNoRestAsLag(t *testing.T) {
 	t.Parallel()
 	s, ctx := newRestingStore(t), t.Context()
-	store := livetest.Store(t, s.pool, postgres.Config{})
+	store := livetest.Store(t, s.pool, pgstore.Config{})
 	relay, err := delivery.NewRelay(s.pool, store.Outbox(), apptest.NewRecorder(), delivery.Config{})
 	livetest.Check(t, err)
 	runner, err := projection.NewRunner(s.pool, store.Log(), projection.Config{}, apptest.StatusView("first"))

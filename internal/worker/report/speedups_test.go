@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -18,7 +18,7 @@ func TestLaterSpeedupsUpdateAReport(t *testing.T) {
 	pool := pgtest.New(t)
 	var tally report.Tally
 	var c ability.Collector
-	store, err := postgres.New(report.WithTally(t.Context(), &tally), pool, postgres.Config{})
+	store, err := pgstore.New(report.WithTally(t.Context(), &tally), pool, pgstore.Config{})
 	livetest.Check(t, err)
 	t.Cleanup(store.Close)
 	livetest.Start(t, store.Run)

@@ -8,14 +8,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
 // This example sets a reminder, and finishes it in one transaction with its effect.
 func ExampleRunner() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool) error {
 		b := &pgx.Batch{}
 		timers.Set(b, "daybook", nil, []timers.Setting{
 			{Queue: "reminders", Name: "42", After: 50 * time.Millisecond, Payload: []byte("call back")},
