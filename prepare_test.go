@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -58,7 +59,7 @@ func (*startCost) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndDat
 
 func TestCostOfAStartOnAnEmptyStore(t *testing.T) {
 	t.Parallel()
-	prepare := func(app *daybook.App, ctx context.Context) error { return app.Describe().Prepare(ctx) }
+	prepare := func(app *daybook.App, ctx context.Context) error { return appview.Of(app).Prepare(ctx) }
 	for name, c := range map[string]struct {
 		migrate              func(*daybook.App, context.Context) error
 		sessions, statements int
@@ -92,7 +93,7 @@ func TestCloseEndsThePreparedConnection(t *testing.T) {
 	t.Parallel()
 	pool, conns := apptest.CountConns(t, pgtest.New(t))
 	app := daybook.New(pool, daybook.Config{})
-	if err := app.Describe().Prepare(t.Context()); err != nil {
+	if err := appview.Of(app).Prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	app.Close()
@@ -151,7 +152,7 @@ func TestSettingsOfASetupDoNotReachTheStart(t *testing.T) {
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return nil }),
 		},
 	})
-	if err := app.Describe().Prepare(t.Context()); err != nil {
+	if err := appview.Of(app).Prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	migrated = true

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/command/validation"
@@ -103,8 +104,7 @@ func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, 
 		Series:    strings.Join([]string{prepared.Metadata.Tenant, "enqueue", prepared.Type, prepared.Target}, "\x00"),
 		Operation: "enqueue " + prepared.Type,
 	}
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if a.bus.RouteInfo(prepared.Type).MakesID {
+	if inner.Of(a.bus).RouteInfo(prepared.Type).MakesID {
 		w.Former = w.Series + string(personal.Redacted(a.withoutZones(prepared, payload)))
 	}
 	var found bus.Operation
@@ -209,8 +209,7 @@ func (a *App) checkSend(ctx context.Context, command any, opts []bus.SendOption)
 	if stage.IsDeciding(ctx) {
 		return errWriteWhileDeciding
 	}
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if outer, nested := bus.CommandFrom(ctx); nested && !a.bus.RouteInfo(outer.Type).Call && !hasKey(opts) {
+	if outer, nested := bus.CommandFrom(ctx); nested && !inner.Of(a.bus).RouteInfo(outer.Type).Call && !hasKey(opts) {
 		return fmt.Errorf("daybook: the handler of %q sends %T without a key, so a retry would repeat it: "+
 			"use aggregate.Transact, or pass bus.WithKey with a distinct key derived from bus.CommandFrom(ctx); "+
 			"register a handler that only sends commands with bus.WithoutKey()", outer.Type, command)
@@ -230,7 +229,7 @@ func hasKey(opts []bus.SendOption) bool {
 
 // payloadOf dereferences a pointer, unless the pointer type itself is registered.
 func (a *App) payloadOf(command any) any {
-	if v := reflect.ValueOf(command); v.Kind() == reflect.Pointer && !v.IsNil() && a.bus.Knows(v.Type()) != nil {
+	if v := reflect.ValueOf(command); v.Kind() == reflect.Pointer && !v.IsNil() && inner.Of(a.bus).Knows(v.Type()) != nil {
 		return v.Elem().Interface()
 	}
 	return command

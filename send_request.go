@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
 
 // enqueueInRequest is [App.Enqueue] for the handler of a request behind the middleware of package commandhttp.
@@ -58,8 +59,7 @@ func (a *App) enqueueUnder(ctx context.Context, keys *origin.Keys, given, id str
 	}
 	// The command is numbered as if it were sent, because a retry may send what this attempt queues.
 	series := origin.Series{Store: a.identity.Epoch()}
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if a.bus.RouteInfo(prepared.Type).WithoutKey { // only its operation holds the key
+	if inner.Of(a.bus).RouteInfo(prepared.Type).WithoutKey { // only its operation holds the key
 		series.Name = "queued "
 	}
 	place := origin.Place{Store: a.store, Scope: prepared.Scope, Tenant: prepared.Metadata.Tenant}
@@ -147,7 +147,7 @@ func (l *lazyStore) appendInRequest(ctx context.Context, request *origin.Request
 
 // guard makes the key of a request guard the transaction of ctx, before a write that has no key.
 func (l *lazyStore) guard(ctx context.Context, request *origin.Request) error {
-	scope := cmp.Or(request.Scope, aggregate.ScopeOf(eventstore.MetadataFrom(ctx)))
+	scope := cmp.Or(request.Scope, aggregates.ScopeOf(eventstore.MetadataFrom(ctx)))
 	return request.Keys.Guard(ctx, origin.Series{Store: l.Epoch()}, origin.Place{Store: l, Scope: scope})
 }
 

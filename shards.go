@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/ops/history"
 	"github.com/daybook-go/daybook/internal/ops/mover"
@@ -105,7 +106,7 @@ func (s *Shards) addApp(name string, pool *pgxpool.Pool, cfg Config) (err error)
 	app.inboxGuard = &inboxguard.Guard{Cluster: s.cluster, Shard: name, Pool: pool, Logger: cfg.Logger, Serves: app.serves}
 	s.cluster.Pools[name] = own
 	s.apps[name] = app
-	cfg.limits.Shards[name] = app.bus
+	cfg.limits.Shards[name] = inner.Of(app.bus)
 	return nil
 }
 

@@ -1,7 +1,5 @@
 package daybook
 
-//lint:file-ignore SA1019 This file connects Daybook's packages, through names that are deprecated for applications.
-
 import (
 	"context"
 	"fmt"
@@ -11,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
 
 var errWriteWhileDeciding = fmt.Errorf("daybook: %w: %s", aggregate.ErrMisuse, stage.WriteWhileDeciding)
@@ -63,7 +62,7 @@ func (a *App) call(ctx context.Context, result reflect.Type, id string, command 
 	if err := a.checkWiring(); err != nil {
 		return bus.Reply{}, err
 	}
-	if err := a.bus.CheckResult(reflect.TypeOf(a.payloadOf(command)), result); err != nil {
+	if err := inner.Of(a.bus).CheckResult(reflect.TypeOf(a.payloadOf(command)), result); err != nil {
 		return bus.Reply{}, err
 	}
 	return a.Send(ctx, id, command, opts...)

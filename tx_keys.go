@@ -1,7 +1,5 @@
 package daybook
 
-//lint:file-ignore SA1019 This file connects Daybook's packages, through names that are deprecated for applications.
-
 import (
 	"context"
 	"fmt"

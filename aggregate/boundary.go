@@ -172,7 +172,7 @@ func (b *boundary) readAll(w *Work, q tagging.Query) (state stateBox, condition 
 	var read *replaycheck.Read
 	if checker := w.checker(); checker != nil {
 		read = new(replaycheck.Read)
-		defer checker.NoteRead(b.replayFold(q.Key), read)
+		defer checker.NoteRead(b.ReplayFold(q.Key), read)
 	}
 	var seen tokens.Builder
 	later := false // the read has reached the events that a repeated command did not see

@@ -248,11 +248,11 @@ func TestIfVersion(t *testing.T) {
 			t.Errorf("%s: got %+v, %v, want success if the version matches and a VersionError otherwise", test.want, result, err)
 		}
 	}
-	must[accountResult](t)(accounts.Handle(aggregate.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide))
-	if _, err := accounts.Handle(aggregate.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide); !errors.Is(err, aggregate.ErrVersion) {
+	must[accountResult](t)(accounts.Handle(aggregates.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide))
+	if _, err := accounts.Handle(aggregates.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide); !errors.Is(err, aggregate.ErrVersion) {
 		t.Errorf("version from the context: got %v, want ErrVersion", err)
 	}
-	if _, err := accounts.Handle(aggregate.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide, aggregate.IfVersion(eventstore.Exactly(1))); err != nil {
+	if _, err := accounts.Handle(aggregates.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide, aggregate.IfVersion(eventstore.Exactly(1))); err != nil {
 		t.Errorf("got %v, want the option to override the context", err)
 	}
 	// The version is also checked in the append, so the command is not merged.

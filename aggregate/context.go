@@ -21,7 +21,7 @@ type (
 //
 // A key covers one call of Handle or Transact, which may be retried after an error. Once its outcome is stored, a
 // second call with the same context fails with [ErrMisuse]. Use one [Transact] for changes that belong together.
-func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOption) context.Context {
+func (internals) ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOption) context.Context {
 	option := newKeyOption(key, opts)
 	option.usage = &keyUsage{inHandler: keydetail.From(ctx) != nil}
 	return context.WithValue(ctx, idempotencyContextKey{}, &option)
@@ -32,7 +32,7 @@ func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOptio
 //
 // Transact checks the member whose ID or stream the command was sent to, or else its only member. If there is no such
 // member, and the function has not compared [Member.Version] itself, it fails with [ErrMisuse] and stores nothing.
-func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) context.Context {
+func (internals) ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) context.Context {
 	return context.WithValue(ctx, versionContextKey{}, &versionUsage{want: v})
 }
 
@@ -43,7 +43,7 @@ type versionUsage struct {
 
 // VersionChecked reports whether Handle or Transact has checked the version that [ContextWithVersion] put into ctx. A
 // call of [Member.Version] counts as a check.
-func VersionChecked(ctx context.Context) bool {
+func (internals) VersionChecked(ctx context.Context) bool {
 	usage, ok := ctx.Value(versionContextKey{}).(*versionUsage)
 	return ok && usage.checked.Load()
 }
@@ -64,19 +64,19 @@ type keyUsage struct {
 
 // KeyUsed reports whether Handle or Transact has used the key that [ContextWithIdempotencyKey] put into ctx. If a
 // handler succeeds without using the key, no outcome is stored, and a duplicate would be executed again.
-func KeyUsed(ctx context.Context) bool {
+func (internals) KeyUsed(ctx context.Context) bool {
 	option := keyFromContext(ctx)
 	return option != nil && option.usage.used.Load()
 }
 
 // KeyRepeated reports whether the command that used the key in ctx was a duplicate, and received the outcome of an
 // earlier call. See [ContextWithIdempotencyKey].
-func KeyRepeated(ctx context.Context) bool {
+func (internals) KeyRepeated(ctx context.Context) bool {
 	option := keyFromContext(ctx)
 	return option != nil && option.usage.repeated.Load()
 }
 
-// KeyRefusal reports whether a refusal is stored under the key that [ContextWithIdempotencyKey] put into ctx. code is
+// KeyRefusal reports whether a refusal is stored under the key of the command that is handled under ctx. code is
 // the code declared with [Refuses], or empty for an undeclared error. A duplicate receives that refusal, even if the
 // handler ignored or replaced it the first time.
 func KeyRefusal(ctx context.Context) (code string, refused bool) {

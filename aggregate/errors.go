@@ -86,7 +86,7 @@ func (e *RefusedError) Is(target error) bool {
 	return target == ErrRefused || e.sentinel != nil && errors.Is(e.sentinel, target)
 }
 
-// ExpiredError reports that a command was not executed and never will be, because [Expire] was called for its key. It
+// ExpiredError reports that a command was not executed and never will be, because its key has expired. It
 // matches [ErrExpired]. To try again, send the command with a new key.
 type ExpiredError struct {
 	Scope, Key string

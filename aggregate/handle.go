@@ -50,10 +50,8 @@ type withoutStateOption struct{}
 
 func (withoutStateOption) applyHandle(c *handleConfig) { c.discardsState = true }
 
-// WithoutState tells Handle that its caller ignores [Result.State], which saves a copy. It exists for package bus.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
-func WithoutState() HandleOption { return withoutStateOption{} }
+// WithoutState tells Handle that its caller ignores [Result.State], which saves a copy.
+func (internals) WithoutState() HandleOption { return withoutStateOption{} }
 
 // NewIDOption is the option that [NewID] returns.
 type NewIDOption struct{}

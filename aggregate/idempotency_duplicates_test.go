@@ -11,7 +11,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
+
+var aggregates = inner.Of(new(aggregate.Work))
 
 // New keys cost no extra lookup. Once clients send duplicates, keys are looked up before the decision runs. This test
 // is not parallel, because the prediction uses process-wide state.
@@ -59,7 +62,7 @@ func TestContextKeyCoversOneCommand(t *testing.T) {
 	t.Parallel()
 	accounts := newAccounts(newStub())
 	for range 2 {
-		ctx := aggregate.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil))
+		ctx := aggregates.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil))
 		if code, refused := aggregate.KeyRefusal(ctx); code != "" || refused {
 			t.Error("KeyRefusal reports a refusal before the command")
 		}
@@ -68,7 +71,7 @@ func TestContextKeyCoversOneCommand(t *testing.T) {
 			t.Errorf("got %v, refused %t, code %q, want a stored refusal with code funds", err, refused, code)
 		}
 	}
-	retried := aggregate.ContextWithIdempotencyKey(t.Context(), "l", aggregate.ForRequest(nil))
+	retried := aggregates.ContextWithIdempotencyKey(t.Context(), "l", aggregate.ForRequest(nil))
 	_, err := accounts.Handle(retried, "a", func(Account) ([]Event, error) { return nil, aggregate.Transient(errors.New("later")) })
 	if _, refused := aggregate.KeyRefusal(retried); err == nil || !aggregate.IsTransient(err) || refused {
 		t.Errorf("got %v, refused %t, want a transient error and no refusal", err, refused)
@@ -148,31 +151,31 @@ func TestIncompatibleOptionsAreRejected(t *testing.T) {
 
 func TestKeyUsed(t *testing.T) {
 	store := memory.New(memory.Config{})
-	if aggregate.KeyUsed(t.Context()) {
+	if aggregates.KeyUsed(t.Context()) {
 		t.Fatal("KeyUsed is true without a key")
 	}
-	handle := aggregate.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil))
-	if aggregate.KeyUsed(handle) {
+	handle := aggregates.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil))
+	if aggregates.KeyUsed(handle) {
 		t.Fatal("KeyUsed is true before any command")
 	}
 	accounts := newAccounts(store)
-	if _, err := accounts.Load(handle, "1"); err != nil || aggregate.KeyUsed(handle) {
+	if _, err := accounts.Load(handle, "1"); err != nil || aggregates.KeyUsed(handle) {
 		t.Fatalf("Load: got error %v or a used key, want neither", err)
 	}
-	if _, err := accounts.Handle(handle, "1", Deposit{1}.Decide, key("another")); err != nil || aggregate.KeyUsed(handle) {
+	if _, err := accounts.Handle(handle, "1", Deposit{1}.Decide, key("another")); err != nil || aggregates.KeyUsed(handle) {
 		t.Fatalf("Handle with its own key: got error %v or a used context key, want neither", err)
 	}
-	if _, err := accounts.Handle(handle, "1", Deposit{1}.Decide); err != nil || !aggregate.KeyUsed(handle) {
+	if _, err := accounts.Handle(handle, "1", Deposit{1}.Decide); err != nil || !aggregates.KeyUsed(handle) {
 		t.Fatalf("Handle: got error %v or an unused key, want neither", err)
 	}
-	transact := aggregate.ContextWithIdempotencyKey(handle, "l", aggregate.ForRequest(nil))
-	if aggregate.KeyUsed(transact) {
+	transact := aggregates.ContextWithIdempotencyKey(handle, "l", aggregate.ForRequest(nil))
+	if aggregates.KeyUsed(transact) {
 		t.Fatal("KeyUsed is true for a new key")
 	}
-	if _, err := aggregate.Transact(transact, store, func(*aggregate.Work) error { return nil }); err != nil || !aggregate.KeyUsed(transact) {
+	if _, err := aggregate.Transact(transact, store, func(*aggregate.Work) error { return nil }); err != nil || !aggregates.KeyUsed(transact) {
 		t.Fatalf("Transact: got error %v or an unused key, want neither", err)
 	}
-	if aggregate.KeyUsed(aggregate.ContextWithIdempotencyKey(handle, "")) {
+	if aggregates.KeyUsed(aggregates.ContextWithIdempotencyKey(handle, "")) {
 		t.Fatal("KeyUsed is true after the key was removed")
 	}
 }

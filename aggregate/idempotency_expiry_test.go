@@ -32,7 +32,7 @@ func TestFailedExpiryLookupIsNotReusedKey(t *testing.T) {
 	t.Parallel()
 	store := &failingLookupStore{Store: memory.New(memory.Config{})}
 	accounts := newAccounts(store)
-	if _, err := aggregate.Expire(t.Context(), store, "k"); err != nil {
+	if _, err := aggregates.Expire(t.Context(), store, "k"); err != nil {
 		t.Fatal(err)
 	}
 	for _, fault := range []error{eventstore.ErrBusy, context.DeadlineExceeded, errors.New("store unavailable")} {

@@ -395,7 +395,7 @@ func TestKeyFromContext(t *testing.T) {
 	store := newStub()
 	accounts := newAccounts(store)
 	withKey := func() context.Context {
-		return aggregate.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil), aggregate.InScope("s"))
+		return aggregates.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil), aggregate.InScope("s"))
 	}
 	repeated := func(ctx context.Context, opts ...aggregate.HandleOption) bool {
 		t.Helper()
@@ -408,7 +408,7 @@ func TestKeyFromContext(t *testing.T) {
 		t.Error("the option does not override the context's key")
 	}
 	for range 2 {
-		if repeated(aggregate.ContextWithIdempotencyKey(withKey(), "")) {
+		if repeated(aggregates.ContextWithIdempotencyKey(withKey(), "")) {
 			t.Error("an empty key does not remove the context's key")
 		}
 	}
@@ -425,7 +425,7 @@ func TestExpire(t *testing.T) {
 	ctx := t.Context()
 	request := aggregate.ForRequest([]byte("deposit"))
 	for _, repeated := range []bool{false, true} {
-		outcome, err := aggregate.Expire(ctx, store, "late", request)
+		outcome, err := aggregates.Expire(ctx, store, "late", request)
 		if err != nil || outcome.Kind != eventstore.OutcomeExpired || outcome.Repeated != repeated {
 			t.Fatalf("got %+v, %v, want OutcomeExpired, repeated only the second time", outcome, err)
 		}
@@ -439,12 +439,12 @@ func TestExpire(t *testing.T) {
 		t.Errorf("another request: got %v, want ErrReusedKey", err)
 	}
 	must[accountResult](t)(accounts.Handle(ctx, "a", Deposit{1}.Decide, key("early", request)))
-	if outcome, err := aggregate.Expire(ctx, store, "early", request); err != nil || outcome.Kind != eventstore.OutcomeDone || !outcome.Repeated {
+	if outcome, err := aggregates.Expire(ctx, store, "early", request); err != nil || outcome.Kind != eventstore.OutcomeDone || !outcome.Repeated {
 		t.Errorf("Expire after the command: got %+v, %v, want a repeated OutcomeDone", outcome, err)
 	}
 	// The command expires during its decision.
 	_, err = accounts.Handle(ctx, "a", func(Account) ([]Event, error) {
-		_, err := aggregate.Expire(ctx, store, "both")
+		_, err := aggregates.Expire(ctx, store, "both")
 		return []Event{Deposited{1}}, err
 	}, key("both"))
 	if !errors.Is(err, aggregate.ErrExpired) || len(streamOf(t, store, "a")) != 1 {
@@ -452,7 +452,7 @@ func TestExpire(t *testing.T) {
 	}
 	for _, opts := range [][]aggregate.HandleOption{{key("locked"), aggregate.Exclusive()}, {key("refused")}} {
 		_, err = accounts.Handle(ctx, "a", func(a Account) ([]Event, error) {
-			_, err := aggregate.Expire(ctx, store, []string{"locked", "refused"}[min(1, 2-len(opts))])
+			_, err := aggregates.Expire(ctx, store, []string{"locked", "refused"}[min(1, 2-len(opts))])
 			if len(opts) == 1 && err == nil {
 				err = ErrFunds
 			}
@@ -462,7 +462,7 @@ func TestExpire(t *testing.T) {
 			t.Errorf("expired during the decision, %d options: got %v, want ErrExpired", len(opts), err)
 		}
 	}
-	if _, err := aggregate.Expire(ctx, store, ""); !errors.Is(err, eventstore.ErrInvalid) {
+	if _, err := aggregates.Expire(ctx, store, ""); !errors.Is(err, eventstore.ErrInvalid) {
 		t.Errorf("empty key: got %v, want ErrInvalid", err)
 	}
 }

@@ -51,7 +51,7 @@ func TestWrappedStoresAreRefused(t *testing.T) {
 			t.Errorf("a unit of work has run on %T", wrapper)
 			return nil
 		})
-		_, expired := aggregate.Expire(t.Context(), wrapper, "k")
+		_, expired := aggregates.Expire(t.Context(), wrapper, "k")
 		for call, err := range map[string]error{"Transact": transacted, "Expire": expired} {
 			if !errors.Is(err, aggregate.ErrMisuse) {
 				t.Errorf("%s on %T: got %v, want ErrMisuse", call, wrapper, err)

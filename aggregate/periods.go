@@ -35,8 +35,7 @@ func newPeriods(store *ability.Set, typ *definition, policy snapshot.Policy) *pe
 	if len(typ.opening) == 0 {
 		return nil
 	}
-	//lint:ignore SA1019 WithDefaults is deprecated only for applications.
-	policy = policy.WithDefaults()
+	policy = policyWithDefaults(policy)
 	state := typ.state.goType
 	// Unlike the fingerprint of a snapshot, the shape includes the fields that a codec skips.
 	format := roundtrip.NewVerifier(state, "").Shape() + upcast.Of(typ.catalog).Fingerprint()

@@ -13,14 +13,8 @@ import (
 )
 
 // DeclareRefusals adds the declarations of the type, and those among opts, to set. It panics if an option does not
-// fit the type. It exists for packages bus and daybook.
-//
-// Deprecated: It only connects Daybook's packages. Declare refusals with [Refuses].
-func (t *Type[S, E]) DeclareRefusals(set *refusals.Set, opts ...HandleOption) {
-	t.core.declareRefusals(set, opts)
-}
-
-func (d *definition) declareRefusals(set *refusals.Set, opts []HandleOption) {
+// fit the type.
+func (d *definition) DeclareRefusals(set *refusals.Set, opts ...HandleOption) {
 	config := handleConfig{refusals: slices.Clone(d.refusals)}
 	for _, opt := range opts {
 		if opt != nil {
@@ -118,10 +112,8 @@ func (c *command) decideAgain(w *Work) error {
 
 // StoreRefusal stores the refusal of a handler that has not used the key of ctx. It returns nil if the key now has that
 // code, and the error of another refusal or an expiry that was stored first. For the outcome of a call of Handle or
-// Transact, it returns [eventstore.ErrReusedKey]. It exists for package bus.
-//
-// Deprecated: It only connects Daybook's packages. Declare refusals with [Refuses].
-func StoreRefusal(ctx context.Context, store ability.Store, d refusals.Declaration) error {
+// Transact, it returns [eventstore.ErrReusedKey].
+func (internals) StoreRefusal(ctx context.Context, store ability.Store, d refusals.Declaration) error {
 	option := keyFromContext(ctx)
 	if option == nil {
 		return misuse("StoreRefusal has no key: pass the result of ContextWithIdempotencyKey")

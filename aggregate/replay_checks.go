@@ -14,12 +14,8 @@ func (w *Work) checker() *replaycheck.Checker {
 	return cmp.Or(w.abilities.ReplayChecker(), replaycheck.Of(w.observer))
 }
 
-// ReplayFold describes the type's Evolve for a comparison with replays. It exists for package aggregatetest.
-//
-// Deprecated: It only connects Daybook's packages. Package aggregatetest compares replays for you.
-func (t *Type[S, E]) ReplayFold() replaycheck.Fold { return t.core.replayFold() }
-
-func (t *definition) replayFold() replaycheck.Fold {
+// ReplayFold describes the type's Evolve for a comparison with replays.
+func (t *definition) ReplayFold() replaycheck.Fold {
 	return replaycheck.Fold{
 		Subject:  replaycheck.Subject{Kind: "aggregate", Name: t.category},
 		Catalog:  t.catalog,
@@ -34,11 +30,11 @@ func (t *definition) replayFold() replaycheck.Fold {
 // noteFold tells the checker, if any, that the application uses the member's type.
 func (m *member) noteFold() {
 	if checker := m.work.checker(); checker != nil {
-		checker.NoteAggregate(m.repository.typ.replayFold())
+		checker.NoteAggregate(m.repository.typ.ReplayFold())
 	}
 }
 
-func (b *boundary) replayFold(key tagging.Key) replaycheck.Fold {
+func (b *boundary) ReplayFold(key tagging.Key) replaycheck.Fold {
 	start := func() replaycheck.Run {
 		state := b.state.clone(stateBox{})
 		return replaycheck.Run{

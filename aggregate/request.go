@@ -27,7 +27,7 @@ func (c *command) executeInRequest(ctx context.Context, request *httporigin.Requ
 		switch {
 		case expected == nil:
 		case isTransact:
-			ctx = ContextWithVersion(ctx, *expected)
+			ctx = aggregates.ContextWithVersion(ctx, *expected)
 			c.requireVersion(ctx)
 		default:
 			c.config.expectedVersion = expected
@@ -44,7 +44,7 @@ func (c *command) executeInRequest(ctx context.Context, request *httporigin.Requ
 // executeUnder executes the command under the keys of a request.
 func (c *command) executeUnder(ctx context.Context, request *httporigin.Request) (Receipt, error) {
 	option := cmp.Or(c.config.key, keyFromContext(ctx))
-	place := httporigin.Place{Store: c.store, Scope: cmp.Or(request.Scope, ScopeOf(eventstore.MetadataFrom(ctx)))}
+	place := httporigin.Place{Store: c.store, Scope: cmp.Or(request.Scope, aggregates.ScopeOf(eventstore.MetadataFrom(ctx)))}
 	switch {
 	case option != nil && request.Keys.IsNamed(option.key):
 		return c.executeNamed(ctx, request.Keys, *option)
@@ -68,7 +68,7 @@ func (c *command) executeUnder(ctx context.Context, request *httporigin.Request)
 
 // executeNamed executes a command whose key is from commandhttp.KeyFor.
 func (c *command) executeNamed(ctx context.Context, keys *httporigin.Keys, option IdempotencyOption) (receipt Receipt, err error) {
-	place := httporigin.Place{Store: c.store, Scope: ScopeOf(eventstore.MetadataFrom(ctx))}
+	place := httporigin.Place{Store: c.store, Scope: aggregates.ScopeOf(eventstore.MetadataFrom(ctx))}
 	if option.scope != nil {
 		place.Scope = *option.scope
 	}

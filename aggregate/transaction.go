@@ -29,10 +29,8 @@ const (
 )
 
 // NewTransaction returns the executor of a command over several aggregates, and adds its declarations to set. result is
-// nil if the command has none. It exists for package bus.
-//
-// Deprecated: It only connects Daybook's packages. Use daybook.Transaction.
-func NewTransaction(store Store, result reflect.Type, set *refusals.Set, opts []HandleOption) (stage.Transaction[*Work], error) {
+// nil if the command has none.
+func (internals) NewTransaction(store Store, result reflect.Type, set *refusals.Set, opts []HandleOption) (stage.Transaction[*Work], error) {
 	own, err := ability.Own(store)
 	if err != nil {
 		return nil, err

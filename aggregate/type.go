@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
 
 // Type describes one kind of aggregate: the category of its streams, its events, and how an event changes its state.
@@ -12,9 +13,12 @@ import (
 // S is the state, whose zero value is the state of an aggregate without events. E is the event type, usually a sealed
 // interface.
 type Type[S, E any] struct {
+	definitionPart
 	core   definition
 	evolve func(S, E) S
 }
+
+type definitionPart = inner.Part[*definition]
 
 // TypeOption configures a [Type]. See [PartitionedBy], [Unaffected], [Refuses], [ClosedBy] and [StartsOverAt].
 type TypeOption interface{ applyType(*typeConfig) }
@@ -63,7 +67,9 @@ func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.
 		*pointer = evolve(*pointer, event.Payload)
 		return stateBox{pointer}, nil
 	}
-	return &Type[S, E]{core: define(category, fold, catalog, opts), evolve: evolve}
+	t := &Type[S, E]{core: define(category, fold, catalog, opts), evolve: evolve}
+	*inner.Of(t) = &t.core
+	return t
 }
 
 // Category returns the category of the type's streams.

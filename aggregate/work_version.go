@@ -16,7 +16,7 @@ import (
 func (c *command) requireVersion(ctx context.Context) {
 	want := versionFromContext(ctx)
 	usesKey := c.config.key == nil && keyFromContext(ctx) != nil
-	if want == nil || *want == eventstore.AnyVersion || !usesKey && VersionChecked(ctx) {
+	if want == nil || *want == eventstore.AnyVersion || !usesKey && aggregates.VersionChecked(ctx) {
 		return
 	}
 	run, registered := c.run, c.registered

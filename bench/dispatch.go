@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -60,7 +61,7 @@ func callBus(store *pgstore.Store) *bus.Bus {
 		})
 		return bus.Reply{}, err
 	}
-	b := bus.New(bus.Config{}, bus.Idempotent(store))
+	b := buses.New(buses.Config{}, bus.Idempotent(store))
 	bus.Handle(b, bus.TypeOf[keyedCall]("call.keyed", bus.Target(func(c keyedCall) string { return c.Key })), handle)
 	bus.Handle(b, bus.TypeOf[unorderedCall]("call.unordered"), func(ctx context.Context, c unorderedCall) (bus.Reply, error) {
 		return handle(ctx, keyedCall(c))

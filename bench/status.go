@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/bench/statements"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 type countUp struct{}
@@ -68,7 +69,7 @@ func (a *tracedApp) statementsPerCommand(ctx context.Context, through *bus.Bus) 
 func countingFigure(ctx context.Context, e *env) (figure, error) {
 	var ratios []float64
 	err := withTracedApp(ctx, e, 0, []daybook.Role{daybook.API}, func(a *tracedApp) error {
-		plain := bus.New(bus.Config{}, bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(a.Store()))
+		plain := buses.New(buses.Config{}, bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(a.Store()))
 		bus.HandleAddressed(plain, bus.TypeOf[countUp]("counter.up"), a.counters, countUp.Decide)
 		if _, err := a.statementsPerCommand(ctx, a.Bus()); err != nil { // warms up
 			return err

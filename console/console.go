@@ -67,8 +67,7 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 	if cfg.Authorize == nil {
 		return nil, errors.New("console: Config.Authorize is required: use console.BasicAuth, or a function that checks your application's session")
 	}
-	//lint:ignore SA1019 Describe is deprecated only for applications.
-	view := app.Describe()
+	view := appview.Of(app)
 	if view.Pool == nil {
 		return nil, errors.New("console: the App's pool is nil: pass a pool to daybook.New")
 	}

@@ -103,8 +103,7 @@ func (a *App) finishDueWork(t testing.TB) appview.Due {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), settleTimeout)
 	defer cancel()
-	//lint:ignore SA1019 Describe is deprecated only for applications.
-	next, err := a.Describe().Settle(ctx)
+	next, err := appview.Of(a).Settle(ctx)
 	if err != nil {
 		t.Fatalf("daybooktest: Advance: at %v: %v", a.Now(), err)
 	}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -85,8 +86,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	t.Cleanup(app.Close)
 	finishReplays := checkReplays(t, app, cfg.Accept)
 	register(app)
-	//lint:ignore SA1019 Describe is deprecated only for applications.
-	if err := app.Describe().Prepare(t.Context()); err != nil {
+	if err := appview.Of(app).Prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	started, result := make(chan struct{}), make(chan error, 1)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -33,8 +34,7 @@ func (a *App) failForEarlyAnswers(t testing.TB) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
-	//lint:ignore SA1019 Describe is deprecated only for applications.
-	all, err := shapecheck.ListEarlyAnswers(ctx, a.Pool, a.Describe().Schema)
+	all, err := shapecheck.ListEarlyAnswers(ctx, a.Pool, appview.Of(a).Schema)
 	for _, early := range all {
 		found := []finding.Finding{flow.AnswerUnmatched.Finding(early.Saga, early.Count)}
 		if a.cfg != nil {
@@ -55,8 +55,7 @@ func (a *App) logDrops(t testing.TB) {
 func (a *App) reportDrops(timeout time.Duration, report func(format string, args ...any)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	//lint:ignore SA1019 Describe is deprecated only for applications.
-	found, err := sagadrops.Findings(ctx, a.Pool, a.Describe().Schema)
+	found, err := sagadrops.Findings(ctx, a.Pool, appview.Of(a).Schema)
 	for _, f := range found {
 		if !f.Accepted {
 			report("daybooktest: %v", f)

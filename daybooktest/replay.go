@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 )
@@ -18,8 +19,7 @@ const replayTimeout = 10 * time.Second
 // that is not accepted. It runs after the App has stopped, so that the test sees no further calls or statements.
 func checkReplays(t testing.TB, app *daybook.App, accepted []string) (finish func()) {
 	checker := replaycheck.NewChecker(nil)
-	//lint:ignore SA1019 Describe is deprecated only for applications.
-	replay := app.Describe().CheckReplays(checker)
+	replay := appview.Of(app).CheckReplays(checker)
 	return func() {
 		t.Helper()
 		if err := runLimited(replay); err != nil { // a test may damage its database on purpose

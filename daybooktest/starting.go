@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -18,8 +19,7 @@ const (
 // WaitIdle costs many times as much, and WaitIdle reports any failure.
 func (a *App) awaitWorkers(ctx context.Context) {
 	for time.Since(a.started) < startingTime && a.Pool.Stat().IdleConns() > 0 {
-		//lint:ignore SA1019 Describe is deprecated only for applications.
-		waiting, _ := registry.AnyNeverLeased(ctx, a.Pool, a.Describe().Schema)
+		waiting, _ := registry.AnyNeverLeased(ctx, a.Pool, appview.Of(a).Schema)
 		if !waiting || !backoff.Sleep(ctx, startingPoll) {
 			return
 		}

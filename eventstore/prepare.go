@@ -26,25 +26,13 @@ const (
 	maxHeaderBytes = 1 << 20
 )
 
-// Prepare validates an append, and completes its events with IDs, defaults and the context's metadata. It rejects events with
-// personal fields or tags, and writes that close a stream.
+// Prepare validates an append, and completes its events with IDs, defaults and the context's metadata, as every
+// store does first.
 //
 // Prepare does not modify writes, and the prepared events share only their Data with it. ownIDs reports whether the
 // caller set the ID of every event, which makes the append safe to retry. Invalid input returns an [*InvalidError] that
 // names the stream and the event.
 func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool, err error) {
-	return prepare(ctx, writes, false)
-}
-
-// PreparePersonal is like [Prepare], but accepts events with personal fields or tags, and writes that close a stream.
-// Only the stores of this module, which support all three, can call it.
-//
-// Deprecated: It only connects Daybook's packages. Use [Prepare].
-func PreparePersonal(ctx context.Context, writes []Write, _ personal.Protected) (prepared []Write, ownIDs bool, err error) {
-	return prepare(ctx, writes, true)
-}
-
-func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared []Write, ownIDs bool, err error) {
 	prepared = make([]Write, len(writes))
 	seen := make(map[StreamID]bool, len(writes))
 	shared := MetadataFrom(ctx)
@@ -54,7 +42,7 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 	total, size := 0, 0
 	ids := make(map[uuid.UUID]struct{})
 	for i, w := range writes {
-		if err := cmp.Or(checkWrite(w), checkLifecycle(w, allowPersonal)); err != nil {
+		if err := cmp.Or(checkWrite(w), checkLifecycle(w)); err != nil {
 			return nil, false, err
 		}
 		if seen[w.Stream] {
@@ -76,10 +64,7 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 				err = checkHeaders(events[k].Metadata.Headers)
 			}
 			if err == nil && personal.IsMarked(e.Data) {
-				err = checkPersonal(w, e, allowPersonal)
-			}
-			if err == nil && !allowPersonal && (e.Tags != nil || len(w.Conditions) > 0) {
-				err = &InvalidError{Field: "event", Value: e.Type, Reason: "needs tags or unique keys, which this store lacks", Remedy: "use the PostgreSQL store"}
+				err = checkPersonal(w, e)
 			}
 			if _, duplicate := ids[e.ID]; duplicate && err == nil {
 				err = &InvalidError{
@@ -127,29 +112,23 @@ func checkHeaders(headers map[string]string) error {
 }
 
 // checkPersonal rejects an event whose personal values could never be erased.
-func checkPersonal(w Write, e EventData, allowed bool) error {
-	invalid := &InvalidError{Field: "event", Value: e.Type}
+func checkPersonal(w Write, e EventData) error {
 	isPersonal := func(text string) bool { return personal.HasValue(e.Data, text) }
-	switch {
-	case !allowed:
-		invalid.Reason, invalid.Remedy = "has personal fields, which this store cannot encrypt", "use the PostgreSQL store"
-	case slices.ContainsFunc(append(personal.Subjects(e.Data), w.Stream.ID, w.PartitionKey), isPersonal):
-		invalid.Reason, invalid.Remedy = "has a personal value that is also its subject, stream ID or key, which cannot be erased", "use an opaque ID"
-	default:
+	if !slices.ContainsFunc(append(personal.Subjects(e.Data), w.Stream.ID, w.PartitionKey), isPersonal) {
 		return nil
 	}
-	return invalid
+	return &InvalidError{
+		Field: "event", Value: e.Type, Reason: "has a personal value that is also its subject, stream ID or key, which cannot be erased", Remedy: "use an opaque ID",
+	}
 }
 
 // checkLifecycle validates the fields that close a stream or start a period.
-func checkLifecycle(w Write, canClose bool) error {
+func checkLifecycle(w Write) error {
 	switch {
 	case w.PeriodStart < 0 || w.PeriodStart > len(w.Events):
 		return &InvalidError{Field: "PeriodStart", Value: strconv.Itoa(w.PeriodStart), Reason: "is not an event of the write", Remedy: "count the events from 1"}
 	case w.Closes && len(w.Events) == 0:
 		return &InvalidError{Field: "Closes", Value: w.Stream.String(), Reason: "is set in a write without events", Remedy: "add the closing event"}
-	case w.Closes && !canClose:
-		return &InvalidError{Field: "Closes", Value: w.Stream.String(), Reason: "is not supported by this store", Remedy: "use the PostgreSQL store"}
 	}
 	return nil
 }

@@ -173,9 +173,7 @@ func refFor(store, name string, version int) consumer.Ref {
 // like a [Projection] with Tables. A rebuild creates empty copies of its tables instead of running Setup.
 type extended struct{ spec extension.Spec }
 
-// NewExtension returns a [Definition] that applies events with the functions of spec. It exists for package window.
-//
-// Deprecated: It only connects Daybook's packages. Define a [View] or a [Projection], or use window.New.
+// NewExtension returns a [Definition] that applies events with the functions of spec.
 func NewExtension(spec extension.Spec) *extended { return &extended{spec} }
 
 func (x *extended) ConsumerRef() consumer.Ref {

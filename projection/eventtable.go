@@ -16,8 +16,6 @@ import (
 type eventTable struct{ *eventtable.Table }
 
 // NewEventTable returns the [Definition] of an event table.
-//
-// Deprecated: It only connects Daybook's packages. Use App.EventTable.
 func NewEventTable(table *eventtable.Table) Definition { return eventTable{table} }
 
 func (t eventTable) define() (*definition, error) {

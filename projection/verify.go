@@ -182,8 +182,6 @@ func (r *replayedRows) Extra(keys pgx.Rows, report func(key string, unordered bo
 }
 
 // Inspect describes a definition so that an App can check it for findings.
-//
-// Deprecated: It only connects Daybook's packages. Use App.Findings.
 func Inspect(p Definition) (s viewcheck.Subject, err error) {
 	all, err := define([]Definition{p})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
@@ -75,7 +76,7 @@ func newFineFixture(t *testing.T, d saga.Definition) *fineFixture {
 
 func (o *fineFixture) deploy(d saga.Definition) {
 	o.stop()
-	b := bus.New(bus.Config{})
+	b := buses.New(buses.Config{})
 	bus.Handle(b, bus.TypeOf[fineRefund]("fine.refund", bus.EncodedAs(eventstore.JSON), bus.CallsOut()), func(context.Context, fineRefund) (bus.Reply, error) {
 		return bus.Reply{}, nil
 	})

@@ -12,8 +12,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/saga"
 )
+
+var aggregates = inner.Of(new(aggregate.Work))
 
 // The domain of the torture tests. Several orders share goods and purses, while each paper belongs to one order. The
 // handlers have no duplicate checks of their own, because deduplication is under test. The undo handlers are
@@ -237,7 +241,7 @@ func ordersBus(store *postgres.Store, forgetful bool, middleware ...bus.Middlewa
 	} else {
 		middleware = append(middleware, bus.Idempotent(store))
 	}
-	b := bus.New(bus.Config{}, middleware...)
+	b := buses.New(buses.Config{}, middleware...)
 	goods, purses := aggregate.NewRepository(store, goodsType), aggregate.NewRepository(store, purseType)
 	papers, orders := aggregate.NewRepository(store, paperType), aggregate.NewRepository(store, orderType)
 	bus.HandleAggregate(b, bus.TypeOf[hold]("goods.hold"), goods, func(c hold) string { return c.Goods }, hold.decide)
@@ -254,7 +258,7 @@ func ordersBus(store *postgres.Store, forgetful bool, middleware ...bus.Middlewa
 // randomKey gives each attempt a new idempotency key, so that duplicates are never detected.
 func randomKey(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-		return next(aggregate.ContextWithIdempotencyKey(ctx, uuid.NewString()), c)
+		return next(aggregates.ContextWithIdempotencyKey(ctx, uuid.NewString()), c)
 	}
 }
 

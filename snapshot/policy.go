@@ -1,7 +1,6 @@
 package snapshot
 
 import (
-	"cmp"
 	"log/slog"
 	"slices"
 	"time"
@@ -108,24 +107,6 @@ func (p Policy) condition() Condition {
 		return every(0)
 	}
 	return p.When
-}
-
-// WithDefaults returns p with defaults in its unset fields. Repositories call it.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
-func (p Policy) WithDefaults() Policy {
-	if p.Keep < 1 {
-		p.Keep = 2
-	}
-	p.Codec = cmp.Or(p.Codec, eventstore.Msgpack)
-	p.Logger = cmp.Or(p.Logger, slog.Default())
-	if p.Clock == nil {
-		p.Clock = time.Now
-	}
-	if p.Queue < 1 {
-		p.Queue = 128
-	}
-	return p
 }
 
 // Condition decides whether a snapshot is due. Due is called after each commit, before the command returns, and from

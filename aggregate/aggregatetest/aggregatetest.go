@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
@@ -39,8 +40,7 @@ func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 		t.Fatalf("aggregatetest: %v", err)
 	}
 	s := &Scenario[S, E]{t: t, typ: typ}
-	//lint:ignore SA1019 ReplayFold is deprecated only for applications.
-	s.journal.Fold = typ.ReplayFold()
+	s.journal.Fold = (*inner.Of(typ)).ReplayFold()
 	t.Cleanup(func() {
 		t.Helper()
 		if s.unchecked && !t.Failed() {

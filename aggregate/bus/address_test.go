@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // emptyTill pays out the whole balance. Its payload has no till ID, so the sender must use bus.To.
@@ -39,7 +40,7 @@ var (
 // newAddressingFixture also registers emptyTill, note and label. It returns the command that the last note or label
 // handler saw.
 func newAddressingFixture(t *testing.T) (*fixture, *bus.Command) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	bus.HandleAddressed(f.Bus, emptyType, f.tills, emptyTill.Decide)
 	var got bus.Command
 	record := func(ctx context.Context) (bus.Reply, error) {
@@ -139,7 +140,7 @@ func TestTo(t *testing.T) {
 
 // Reusing a key for another aggregate is an error.
 func TestKeyReusedForAnotherAggregate(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	bus.HandleAddressed(f.Bus, emptyType, f.tills, emptyTill.Decide)
 	for _, id := range []string{"1", "2"} {
 		if _, err := f.Send(t.Context(), payIn{Till: id, Cents: 5}); err != nil {
@@ -175,14 +176,14 @@ func TestHandleAddressedPanicsOnMistakes(t *testing.T) {
 					t.Errorf("got panic %q, want it to contain %q", text, want)
 				}
 			}()
-			register(bus.New(bus.Config{}))
+			register(buses.New(buses.Config{}))
 		})
 	}
 }
 
 // Settled is set only for a late command that has a final outcome under its key.
 func TestSettled(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	late := bus.WithDeadline(noon)
 	if reply, err := f.Send(t.Context(), payIn{"a", 1}, bus.WithKey("late"), late); !errors.Is(err, bus.ErrExpired) || !reply.Settled {
 		t.Errorf("late: got %+v, %v; want ErrExpired, settled", reply, err)
@@ -199,7 +200,7 @@ func TestSettled(t *testing.T) {
 	if reply, err := f.Send(t.Context(), payIn{"a", 1}, bus.WithKey("done")); err != nil || reply.Settled {
 		t.Errorf("timely repeat of a success: got %+v, %v; want not settled", reply, err)
 	}
-	unkeyed := newFixture(t, bus.Config{}, noMiddleware)
+	unkeyed := newFixture(t, buses.Config{}, noMiddleware)
 	unkeyed.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{Settled: true}, nil }
 	if reply, err := unkeyed.Send(t.Context(), anything{}, late); !errors.Is(err, bus.ErrExpired) || reply.Settled {
 		t.Errorf("without Idempotent: got %+v, %v; want ErrExpired, not settled", reply, err)

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // BenchmarkSend measures the overhead of the bus around a handler that does nothing.
@@ -25,7 +26,7 @@ func BenchmarkSend(b *testing.B) {
 		},
 	} {
 		b.Run(name, func(b *testing.B) {
-			f := newFixture(b, bus.Config{}, func(*store) []bus.Middleware { return middleware })
+			f := newFixture(b, buses.Config{}, func(*store) []bus.Middleware { return middleware })
 			f.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, nil }
 			ctx, cancel := context.WithTimeout(b.Context(), time.Hour)
 			defer cancel()

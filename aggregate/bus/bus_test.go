@@ -14,10 +14,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestSendRoutesByGoType(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	reply, err := f.Send(t.Context(), payIn{"1", 100})
 	if err != nil || reply.Version != 1 || reply.Stream != tillType.Stream("1") || reply.Attempts != 1 || reply.Token.IsZero() {
 		t.Fatalf("got %+v, %v; want version 1 of till 1, one attempt and a token", reply, err)
@@ -32,7 +33,7 @@ func TestSendRoutesByGoType(t *testing.T) {
 }
 
 func TestUnroutableCommandsSkipMiddleware(t *testing.T) {
-	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 		return []bus.Middleware{func(bus.Handler) bus.Handler {
 			return func(context.Context, *bus.Command) (bus.Reply, error) {
 				t.Error("middleware saw a command without a handler")
@@ -76,7 +77,7 @@ func TestUnroutableCommandsSkipMiddleware(t *testing.T) {
 }
 
 func TestDispatchNormalizesContentType(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	for i, contentType := range []string{"application/json", "Application/JSON; charset=utf-8", " application/json"} {
 		reply, err := f.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", ContentType: contentType, Data: []byte(`{"Till":"1","Cents":5}`)})
 		if err != nil || int(reply.Version) != i+1 {
@@ -88,7 +89,7 @@ func TestDispatchNormalizesContentType(t *testing.T) {
 // Encoding a command and dispatching it has the same result as sending it, for any payload and options.
 func TestDispatchFromBytesEqualsSend(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		sent, stored := newFixture(t, bus.Config{}, idempotent), newFixture(t, bus.Config{}, idempotent)
+		sent, stored := newFixture(t, buses.Config{}, idempotent), newFixture(t, buses.Config{}, idempotent)
 		commands := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) any {
 			till, cents := rapid.SampledFrom([]string{"1", "2", ""}).Draw(rt, "till"), rapid.Int64Range(-3, 10).Draw(rt, "cents")
 			if rapid.Bool().Draw(rt, "in") {
@@ -135,7 +136,7 @@ func TestDispatchFromBytesEqualsSend(t *testing.T) {
 }
 
 func TestPrepareInheritsDeadlineAndMetadata(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	at := time.Now().Add(time.Hour)
 	ctx, cancel := context.WithDeadline(t.Context(), at)
 	defer cancel()
@@ -158,7 +159,7 @@ func TestPrepareInheritsDeadlineAndMetadata(t *testing.T) {
 }
 
 func TestEventsCarryCommandMetadata(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "acme", CausationID: "before"})
 	var inner, outer bus.Command
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
@@ -188,7 +189,7 @@ func TestEventsCarryCommandMetadata(t *testing.T) {
 }
 
 func TestExpectedVersion(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	if _, err := f.Send(t.Context(), payIn{"1", 1}, bus.IfVersion(eventstore.NoStream)); err != nil {
 		t.Fatal(err)
 	}

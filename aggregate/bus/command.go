@@ -15,8 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 )
+
+var aggregates = inner.Of(new(aggregate.Work))
 
 // Command is the envelope of a payload: its type, sender, idempotency key and deadline. It is a plain value that can be
 // stored or sent to another process. [Bus.Prepare] creates a Command, and [Bus.Dispatch] executes it. Middleware
@@ -76,8 +79,8 @@ type mask = keydetail.Mask
 // repeat does the same for a keydetail.Repeat.
 type repeat = keydetail.Repeat
 
-// PastDeadline reports whether the command has a deadline that is not after now.
-func (c *Command) PastDeadline(now time.Time) bool {
+// pastDeadline reports whether the command has a deadline that is not after now.
+func (c *Command) pastDeadline(now time.Time) bool {
 	return !c.Deadline.IsZero() && !now.Before(c.Deadline)
 }
 
@@ -192,12 +195,12 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 	_, nested := ctx.Value(commandKey{}).(*Command)
 	switch {
 	case c.Expected != nil:
-		ctx = aggregate.ContextWithVersion(ctx, *c.Expected)
+		ctx = aggregates.ContextWithVersion(ctx, *c.Expected)
 	case nested:
-		ctx = aggregate.ContextWithVersion(ctx, eventstore.AnyVersion)
+		ctx = aggregates.ContextWithVersion(ctx, eventstore.AnyVersion)
 	}
 	if !c.state.keyed && (nested || c.state.route.withoutKey) {
-		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
+		ctx = aggregates.ContextWithIdempotencyKey(ctx, "")
 	}
 	s := c.state
 	h := keydetail.Handler{

@@ -1,8 +1,6 @@
 // Package bus routes commands to their handlers. Each command type has a wire name and one handler. Middleware adds
 // validation, retries, idempotency and other shared behaviour.
 //
-// # With App
-//
 // A [github.com/daybook-go/daybook.App] owns a bus that already has [Validate], [Retry] and [Idempotent]. Applications
 // use this package for its send options, further middleware and errors.
 //
@@ -12,21 +10,14 @@
 //
 //	reply, err := app.Send(ctx, "42", Withdraw{Cents: 40}, bus.WithKey(requestID))
 //
-// # Without App
-//
-// Create a bus with [New], and name each command type with [TypeOf]. Register its handler with [HandleAddressed] if the
+// To register a handler on App.Bus yourself, name its command type with [TypeOf]. Then call [HandleAddressed] if the
 // sender passes the aggregate's ID, [HandleAggregate] if the payload contains it, or [Handle] for any other function.
-//
-//	b := bus.New(bus.Config{}, bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(store))
-//	bus.HandleAddressed(b, bus.TypeOf[Withdraw]("account.withdraw"), accounts, Withdraw.Decide)
-//
-//	reply, err := b.Send(ctx, Withdraw{Cents: 40}, bus.To("42"), bus.WithKey(requestID))
 //
 // To execute a command later or in another process, encode it with [Bus.Prepare] and pass it to [Bus.Dispatch].
 //
 // # Middleware
 //
-// The first middleware is the outermost. Each is optional, but keep this order:
+// The first middleware is the outermost. App adds Validate, Retry and Idempotent after yours. Keep this order:
 //
 //	Log         sees every outcome
 //	Trace       covers the rest with a span

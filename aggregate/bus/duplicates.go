@@ -58,7 +58,7 @@ func (c *Command) firstOutcome(ctx context.Context, opts ...aggregate.KeyOption)
 	if !s.keyed {
 		return eventstore.Outcome{}, errNoOutcome
 	}
-	outcome, err := aggregate.Expire(ctx, s.outcomes, c.Key, onlyRepeating(slices.Concat(s.keyOptions, opts), errNoOutcome)...) // stores nothing
+	outcome, err := aggregates.Expire(ctx, s.outcomes, c.Key, onlyRepeating(slices.Concat(s.keyOptions, opts), errNoOutcome)...) // stores nothing
 	if err == nil && s.route.stream != nil && len(outcome.Streams) > 0 && outcome.Streams[0].Stream.String() != c.Target {
 		err = errNoOutcome
 	}
@@ -132,6 +132,6 @@ func (c *Command) preferFirstSuccess(ctx context.Context, rejected Reply, reject
 // refusedBeforeKey reports whether the handler has returned a refusal without using a key that may have an outcome.
 func (c *Command) refusedBeforeKey(ctx context.Context, reply Reply, err error) bool {
 	s := c.state
-	return s.keyed && c.Key != s.generatedKey && !s.route.info.Pure && !aggregate.KeyUsed(ctx) &&
+	return s.keyed && c.Key != s.generatedKey && !s.route.info.Pure && !aggregates.KeyUsed(ctx) &&
 		!s.route.isFailure(err) && StateOf(reply, err) == OperationRefused
 }

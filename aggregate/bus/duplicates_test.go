@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 var errStale = errors.New("the quote has expired")
@@ -52,7 +53,7 @@ func (s *lookupStore) FirstOutcome(ctx context.Context, claim eventstore.Claim) 
 // quoting returns a bus whose till "1" has 100 cents. between follows Validate.
 func quoting(t *testing.T, between ...bus.Middleware) (*fixture, *lookupStore) {
 	keys := new(lookupStore)
-	f := newFixture(t, bus.Config{}, func(store *memory.Store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(store *memory.Store) []bus.Middleware {
 		keys.Store = store
 		return append(append([]bus.Middleware{bus.Validate()}, between...), bus.Idempotent(keys))
 	})

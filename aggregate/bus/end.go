@@ -27,7 +27,7 @@ import (
 // The command passes through the middleware with an expired deadline. Its Payload is nil if it cannot be decoded.
 // [Authorize], [Validate] and [Admit] let it through, but custom middleware may reject it. End is safe to call while
 // any process executes the command: either the result or the expiry is stored, never both.
-func (b *Bus) End(ctx context.Context, command Command) (reply Reply, err error) {
+func (b internals) End(ctx context.Context, command Command) (reply Reply, err error) {
 	c := command
 	defer b.recoverPanic(ctx, &c, &err)
 	if c.ID == uuid.Nil && c.Key == "" {
@@ -42,11 +42,11 @@ func (b *Bus) End(ctx context.Context, command Command) (reply Reply, err error)
 	if err := b.prepareEnd(&c, route, known); err != nil {
 		return Reply{}, err
 	}
-	if now := b.clock(); !c.PastDeadline(now) {
+	if now := b.clock(); !c.pastDeadline(now) {
 		c.Deadline = now
 	}
 	c.To = ""
-	c.state = &dispatchState{bus: b, route: route, base: ctx, ending: true}
+	c.state = &dispatchState{bus: b.Bus, route: route, base: ctx, ending: true}
 	return b.chain(c.withMetadata(ctx), &c)
 }
 

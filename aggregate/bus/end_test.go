@@ -9,12 +9,14 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // End expires a command even if the bus could not execute it. A command that already has an outcome keeps it.
 func TestEnd(t *testing.T) {
 	forbidden := errors.New("not you")
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	gate, err := admission.New(admission.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +31,7 @@ func TestEnd(t *testing.T) {
 		data    []byte
 	}{
 		"executable":  {b: f.Bus, payload: payIn{"a", 1}},
-		"unknown":     {b: bus.New(bus.Config{}, bus.Idempotent(f.store)), payload: payIn{"b", 1}},
+		"unknown":     {b: buses.New(buses.Config{}, bus.Idempotent(f.store)), payload: payIn{"b", 1}},
 		"not allowed": {b: newNoopBus(rejecting), payload: payIn{"c", 1}},
 		"not valid":   {b: newNoopBus(rejecting), payload: payOut{"d", -1}},
 		"unreadable":  {b: f.Bus, payload: payIn{"e", 1}, data: []byte{0xc1}},
@@ -44,7 +46,7 @@ func TestEnd(t *testing.T) {
 				c.Data = tc.data
 			}
 			for range 2 {
-				reply, err := tc.b.End(t.Context(), c)
+				reply, err := inner.Of(tc.b).End(t.Context(), c)
 				if wantError(t, err, bus.ErrExpired); !reply.Settled {
 					t.Error("got Settled false, want true")
 				}
@@ -64,7 +66,7 @@ func TestEnd(t *testing.T) {
 			if _, err := f.Dispatch(t.Context(), done); err != nil {
 				t.Fatal(err)
 			}
-			if reply, err := tc.b.End(t.Context(), done); err != nil || !reply.Settled {
+			if reply, err := inner.Of(tc.b).End(t.Context(), done); err != nil || !reply.Settled {
 				t.Errorf("End after success: got %+v, %v; want settled without an error", reply, err)
 			}
 			if again, err := f.Dispatch(t.Context(), done); err != nil || !again.Repeated {
@@ -78,7 +80,7 @@ func TestEnd(t *testing.T) {
 }
 
 func newNoopBus(middleware []bus.Middleware) *bus.Bus {
-	b := bus.New(bus.Config{}, middleware...)
+	b := buses.New(buses.Config{}, middleware...)
 	bus.Handle(b, payInType, noopHandler)
 	bus.Handle(b, payOutType, noopHandler)
 	return b
@@ -86,33 +88,33 @@ func newNoopBus(middleware []bus.Middleware) *bus.Bus {
 
 // End does not report Settled if it cannot store the expiry, and it rejects malformed commands.
 func TestEndWithoutAKey(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	c, err := f.Encode(payIn{"a", 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	keyless := bus.New(bus.Config{}, bus.Idempotent(memory.New(memory.Config{})))
+	keyless := buses.New(buses.Config{}, bus.Idempotent(memory.New(memory.Config{})))
 	bus.Handle(keyless, bus.TypeOf[payIn](payInType.Name(), bus.WithoutKey()), noopHandler)
 	for _, b := range []*bus.Bus{f.Bus, keyless} {
-		reply, err := b.End(t.Context(), c)
+		reply, err := inner.Of(b).End(t.Context(), c)
 		if wantError(t, err, bus.ErrExpired); reply.Settled {
 			t.Error("got Settled true, want false")
 		}
 	}
-	_, err = f.End(t.Context(), bus.Command{Type: c.Type})
+	_, err = inner.Of(f).End(t.Context(), bus.Command{Type: c.Type})
 	wantError(t, err, bus.ErrInvalidCommand)
-	_, err = f.End(t.Context(), bus.Command{Type: "strange", ID: id(1), Payload: payIn{}})
+	_, err = inner.Of(f).End(t.Context(), bus.Command{Type: "strange", ID: id(1), Payload: payIn{}})
 	wantError(t, err, bus.ErrUnknownCommand)
-	_, err = f.End(t.Context(), bus.Command{Type: c.Type, ID: id(1), Payload: payOut{}})
+	_, err = inner.Of(f).End(t.Context(), bus.Command{Type: c.Type, ID: id(1), Payload: payOut{}})
 	wantError(t, err, bus.ErrInvalidCommand)
 	// End also converts a panic in the middleware into an error.
-	panicking := bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, func(bus.Handler) bus.Handler {
+	panicking := buses.New(buses.Config{Logger: slog.New(slog.DiscardHandler)}, func(bus.Handler) bus.Handler {
 		return func(_ context.Context, c *bus.Command) (bus.Reply, error) {
 			return bus.Reply{}, errors.New(c.Payload.(payIn).Till)
 		}
 	})
 	var panicked *bus.PanicError
-	if _, err = panicking.End(t.Context(), c); !errors.As(err, &panicked) {
+	if _, err = inner.Of(panicking).End(t.Context(), c); !errors.As(err, &panicked) {
 		t.Errorf("got %v, want a PanicError", err)
 	}
 }

@@ -58,7 +58,7 @@ func (b *Bus) runChain(ctx context.Context, c *Command, state *dispatchState, ge
 func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) {
 	state := c.state
 	now := b.clock()
-	if state.late = state.ending || !state.settled && c.PastDeadline(now); state.late {
+	if state.late = state.ending || !state.settled && c.pastDeadline(now); state.late {
 		return Reply{}, &ExpiredError{Type: c.Type, ID: c.ID, Deadline: c.Deadline, At: now}
 	}
 	if err := ctx.Err(); err != nil {
@@ -78,12 +78,12 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	defer func() {
 		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
-		reply.Repeated = reply.Repeated || state.keyed && aggregate.KeyRepeated(handlerCtx)
+		reply.Repeated = reply.Repeated || state.keyed && aggregates.KeyRepeated(handlerCtx)
 		if err == nil && !reply.Repeated {
 			c.reportIgnored(handlerCtx)
 		}
 		_, own := aggregate.KeyRefusal(handlerCtx)
-		state.spent = state.keyed && aggregate.KeyRepeated(handlerCtx) && (own || errors.Is(err, aggregate.ErrExpired))
+		state.spent = state.keyed && aggregates.KeyRepeated(handlerCtx) && (own || errors.Is(err, aggregate.ErrExpired))
 		if !own && state.route.isFailure(err) {
 			reply.Refused, reply.Code, err = false, "", &sentinel.Failure{Err: err}
 			return
@@ -121,7 +121,7 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		return Reply{}, refusal
 	}
 	reply, err = state.route.handle(handlerCtx, filled)
-	if errors.Is(err, ErrDuplicate) && state.keyed && aggregate.KeyRepeated(handlerCtx) {
+	if errors.Is(err, ErrDuplicate) && state.keyed && aggregates.KeyRepeated(handlerCtx) {
 		err = nil // the handler has rolled back a transaction of its own, which the command's key guards
 	}
 	if err != nil && c.refusedBeforeKey(handlerCtx, reply, err) {

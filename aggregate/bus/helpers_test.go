@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -96,14 +97,14 @@ type fixture struct {
 }
 
 // newFixture creates a store, and a bus with the middleware for that store.
-func newFixture(t testing.TB, config bus.Config, middleware func(*memory.Store) []bus.Middleware) *fixture {
+func newFixture(t testing.TB, config buses.Config, middleware func(*memory.Store) []bus.Middleware) *fixture {
 	t.Helper()
 	store := memory.New(memory.Config{})
 	f := &fixture{store: store, tills: aggregate.NewRepository(store, tillType)}
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
-	f.Bus = bus.New(config, middleware(store)...)
+	f.Bus = buses.New(config, middleware(store)...)
 	bus.HandleAggregate(f.Bus, payInType, f.tills, func(c payIn) string { return c.Till }, payIn.Decide)
 	bus.HandleAggregate(f.Bus, payOutType, f.tills, func(c payOut) string { return c.Till }, payOut.Decide)
 	bus.Handle(f.Bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) {

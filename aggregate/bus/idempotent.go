@@ -97,8 +97,7 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 	if err != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
-	//lint:ignore SA1019 ForCommand is deprecated only for applications.
-	options := []aggregate.KeyOption{aggregate.InScope(c.Scope), aggregate.ForCommand(c.Type, compared)}
+	options := []aggregate.KeyOption{aggregate.InScope(c.Scope), aggregates.ForCommand(c.Type, compared)}
 	if i.failIfRunning {
 		options = append(options, aggregate.TellIfRunning())
 	}
@@ -107,7 +106,7 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 		state.private.Key = ""
 	}
 	state.keyOptions = options
-	ctx = aggregate.ContextWithIdempotencyKey(ctx, c.Key, onlyRepeating(options, state.invalid)...)
+	ctx = aggregates.ContextWithIdempotencyKey(ctx, c.Key, onlyRepeating(options, state.invalid)...)
 	state.late = false
 	reply, err := next(ctx, c)
 	if !state.late {
@@ -145,7 +144,7 @@ func (i *idempotent) checkTenant(ctx context.Context, c *Command) error {
 }
 
 func requireKeyUsed(ctx context.Context, c *Command, reply Reply, err error) (Reply, error) {
-	if err == nil && !aggregate.KeyUsed(ctx) && !c.state.duplicate {
+	if err == nil && !aggregates.KeyUsed(ctx) && !c.state.duplicate {
 		return reply, &KeyUnusedError{Type: c.Type, ID: c.ID}
 	}
 	return reply, err
@@ -158,7 +157,7 @@ func (i *idempotent) expire(ctx context.Context, c *Command, options []aggregate
 	}
 	storeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
-	outcome, err := aggregate.Expire(storeCtx, i.store, c.Key, options...)
+	outcome, err := aggregates.Expire(storeCtx, i.store, c.Key, options...)
 	if err != nil {
 		return err
 	}

@@ -13,10 +13,14 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
+var aggregates = inner.Of(new(aggregate.Work))
+
 func TestRepeatGetsFirstOutcome(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	first, err := f.Send(t.Context(), payIn{"1", 100}, bus.WithID(id(1)))
 	if err != nil || first.Repeated {
 		t.Fatalf("got %+v, %v; want a first execution", first, err)
@@ -42,7 +46,7 @@ func TestRepeatGetsFirstOutcome(t *testing.T) {
 }
 
 func TestRepeatGetsStoredRefusal(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	_, err := f.Send(t.Context(), payOut{"1", 5}, bus.WithKey("k"))
 	if err != errEmpty {
 		t.Fatalf("got %v, want errEmpty", err)
@@ -62,7 +66,7 @@ func TestDefaultScopeMatchesRepository(t *testing.T) {
 	for _, m := range []eventstore.Metadata{
 		{}, {Tenant: "acme"}, {Actor: "ada"}, {Tenant: "a/b", Actor: "c d"}, {Tenant: strings.Repeat("ü", 90), Actor: "x"},
 	} {
-		f := newFixture(t, bus.Config{}, idempotent)
+		f := newFixture(t, buses.Config{}, idempotent)
 		var c bus.Command
 		f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 			c, _ = bus.CommandFrom(ctx)
@@ -85,7 +89,7 @@ func TestExpiredCommandNeverRuns(t *testing.T) {
 	for name, order := range map[string]func(*memory.Store) []bus.Middleware{"alone": idempotent, "as documented": allMiddleware} {
 		t.Run(name, func(t *testing.T) {
 			now := newClock(noon)
-			f := newFixture(t, bus.Config{Clock: now.time}, order)
+			f := newFixture(t, buses.Config{Clock: now.time}, order)
 			late := func() error {
 				_, err := f.Send(t.Context(), anything{}, bus.WithKey("k"), bus.InScope("s"), bus.WithDeadline(noon), bus.WithID(id(1)))
 				return err
@@ -106,7 +110,7 @@ func TestExpiredCommandNeverRuns(t *testing.T) {
 
 func TestConcurrentLateCommandsExpire(t *testing.T) {
 	now := newClock(noon)
-	f := newFixture(t, bus.Config{Clock: now.time}, allMiddleware)
+	f := newFixture(t, buses.Config{Clock: now.time}, allMiddleware)
 	var group sync.WaitGroup
 	for range 8 {
 		group.Go(func() {
@@ -125,7 +129,7 @@ func TestConcurrentLateCommandsExpire(t *testing.T) {
 // A late copy stores the expiry while a timely copy is still deciding. Both must expire.
 func TestExpiryWinsOverRunningCommand(t *testing.T) {
 	now := newClock(noon.Add(-time.Minute))
-	f := newFixture(t, bus.Config{Clock: now.time}, idempotent)
+	f := newFixture(t, buses.Config{Clock: now.time}, idempotent)
 	deciding, resume := make(chan struct{}), make(chan struct{})
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		_, err := f.tills.Handle(ctx, "any", func(till) ([]event, error) {
@@ -154,7 +158,7 @@ func TestExpiryWinsOverRunningCommand(t *testing.T) {
 
 func TestLateRepeatKeepsOutcome(t *testing.T) {
 	now := newClock(noon.Add(-time.Minute))
-	f := newFixture(t, bus.Config{Clock: now.time}, allMiddleware)
+	f := newFixture(t, buses.Config{Clock: now.time}, allMiddleware)
 	c, err := f.Encode(payIn{"1", 5}, bus.WithDeadline(noon))
 	if err != nil {
 		t.Fatal(err)
@@ -183,7 +187,7 @@ func TestLateRepeatKeepsOutcome(t *testing.T) {
 // The deadline passes between Idempotent and the handler.
 func TestExpiryInInnerMiddlewareIsStored(t *testing.T) {
 	now := newClock(noon.Add(-time.Minute))
-	f := newFixture(t, bus.Config{Clock: now.time}, func(s *store) []bus.Middleware {
+	f := newFixture(t, buses.Config{Clock: now.time}, func(s *store) []bus.Middleware {
 		return append(idempotent(s), func(next bus.Handler) bus.Handler {
 			return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 				now.advance(time.Hour)
@@ -206,7 +210,7 @@ func TestExpiryInInnerMiddlewareIsStored(t *testing.T) {
 // Send takes its deadline from the context. The expiry must be stored although that context has ended.
 func TestContextDeadlineExpiresCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+		f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 			return append([]bus.Middleware{func(next bus.Handler) bus.Handler {
 				return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 					<-ctx.Done()
@@ -234,7 +238,7 @@ func TestContextDeadlineExpiresCommand(t *testing.T) {
 // The deadline of a repeat passes between Idempotent and the handler. The repeat still gets the first outcome.
 func TestRepeatKeepsOutcomeWhenDeadlinePasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+		f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 			return append(idempotent(s), func(next bus.Handler) bus.Handler {
 				return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 					if wait, ok := ctx.Value(probe{}).(time.Duration); ok {
@@ -260,7 +264,7 @@ func TestRepeatKeepsOutcomeWhenDeadlinePasses(t *testing.T) {
 
 // A command with a cancelled context does not start, and stores nothing.
 func TestCancelledSendStoresNothing(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, opts := range [][]bus.SendOption{{bus.WithDeadline(noon)}, nil} {
@@ -275,7 +279,7 @@ func TestCancelledSendStoresNothing(t *testing.T) {
 
 // Data is ignored if Payload is set.
 func TestPayloadOverridesData(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	if _, err := f.Send(t.Context(), payIn{"1", 1}, bus.WithID(id(1))); err != nil {
 		t.Fatal(err)
 	}
@@ -287,7 +291,7 @@ func TestPayloadOverridesData(t *testing.T) {
 
 func TestHandlerContextEndsAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, bus.Config{}, noMiddleware)
+		f := newFixture(t, buses.Config{}, noMiddleware)
 		f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 			<-ctx.Done()
 			return bus.Reply{}, ctx.Err()
@@ -301,7 +305,7 @@ func TestHandlerContextEndsAtDeadline(t *testing.T) {
 }
 
 func TestTypesWithoutKey(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	bus.Handle(f.Bus, bus.TypeOf[probe]("test.probe", bus.WithoutKey()), func(ctx context.Context, _ probe) (bus.Reply, error) {
 		_, err := f.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
 		return bus.Reply{}, err
@@ -316,7 +320,7 @@ func TestTypesWithoutKey(t *testing.T) {
 	}
 	// The type also ignores a key in the context.
 	for range 2 {
-		if _, err := f.Send(aggregate.ContextWithIdempotencyKey(t.Context(), "k"), probe{}); err != nil {
+		if _, err := f.Send(aggregates.ContextWithIdempotencyKey(t.Context(), "k"), probe{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -337,7 +341,7 @@ func TestTypesWithoutKey(t *testing.T) {
 }
 
 func TestTellIfRunning(t *testing.T) {
-	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 		return []bus.Middleware{bus.Idempotent(s, bus.TellIfRunning())}
 	})
 	deciding, resume := make(chan struct{}), make(chan struct{})
@@ -369,7 +373,7 @@ func TestTellIfRunning(t *testing.T) {
 
 // A nested command does not inherit the key of the outer command.
 func TestNestedCommandDoesNotInheritKey(t *testing.T) {
-	f, other := newFixture(t, bus.Config{}, idempotent), newFixture(t, bus.Config{}, noMiddleware)
+	f, other := newFixture(t, buses.Config{}, idempotent), newFixture(t, buses.Config{}, noMiddleware)
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		for range 2 {
 			if reply, err := other.Send(ctx, payIn{"1", 1}); err != nil || reply.Repeated {

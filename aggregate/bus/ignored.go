@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 )
 
@@ -16,14 +15,14 @@ type ignoredOptions struct{ version, key atomic.Bool }
 func (c *Command) reportIgnored(ctx context.Context) {
 	r := c.state.route
 	if !r.info.Pure {
-		unchecked := c.Expected != nil && *c.Expected != eventstore.AnyVersion && !aggregate.VersionChecked(ctx)
+		unchecked := c.Expected != nil && *c.Expected != eventstore.AnyVersion && !aggregates.VersionChecked(ctx)
 		if unchecked && !r.ignored.version.Swap(true) {
 			r.logger.Warn("bus: a command has an expected version, but no aggregate was checked against it: "+
 				"compare Member.Version with Expected of bus.CommandFrom, unless the handler enforces it otherwise", "type", r.name)
 		}
 		return
 	}
-	if c.state.keyed || r.withoutKey || c.Key == c.state.private.Key || aggregate.KeyUsed(ctx) {
+	if c.state.keyed || r.withoutKey || c.Key == c.state.private.Key || aggregates.KeyUsed(ctx) {
 		return
 	}
 	if !r.ignored.key.Load() && c.Key != c.ID.String() && !r.ignored.key.Swap(true) {

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestUncheckedExpectedVersionStopsTheWrite(t *testing.T) {
@@ -24,7 +25,7 @@ func TestUncheckedExpectedVersionStopsTheWrite(t *testing.T) {
 		"own comparison":   {"other", true, nil},
 		"unchecked":        {"other", false, aggregate.ErrMisuse},
 	} {
-		f := newFixture(t, bus.Config{}, idempotent)
+		f := newFixture(t, buses.Config{}, idempotent)
 		f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 			_, err := aggregate.Transact(ctx, f.store, func(w *aggregate.Work) error {
 				till := f.tills.In(w, "1")
@@ -56,7 +57,7 @@ func TestIgnoredKeyIsLogged(t *testing.T) {
 		"ignored":  {noMiddleware, []bus.SendOption{bus.WithKey("k")}, 1},
 	} {
 		var log strings.Builder
-		f := newFixture(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, c.middleware)
+		f := newFixture(t, buses.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, c.middleware)
 		for range 2 {
 			if _, err := f.Send(t.Context(), payIn{"1", 1}, c.options...); err != nil {
 				t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func wantRepeated(t *testing.T, want bool) func(bus.Reply, error) {
@@ -27,9 +28,9 @@ func wantRepeated(t *testing.T, want bool) func(bus.Reply, error) {
 
 func TestContextKeyIsComparedWithTheCommand(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	send := func(key string, cents int64) (bus.Reply, error) {
-		return f.Send(aggregate.ContextWithIdempotencyKey(t.Context(), key), payIn{"a", cents})
+		return f.Send(aggregates.ContextWithIdempotencyKey(t.Context(), key), payIn{"a", cents})
 	}
 	wantRepeated(t, false)(send("k", 100))
 	wantRepeated(t, true)(send("k", 100))
@@ -52,14 +53,14 @@ func storeWithoutRequest(t *testing.T, f *fixture, key, operation string) {
 
 func TestKeyWithoutRequestIsRefused(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	ctx, pay := t.Context(), payIn{Cents: 1}.Decide
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		_, err := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey("of the handler", aggregate.TellIfRunning()))
 		return bus.Reply{}, err
 	}
 	_, option := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey("k", aggregate.InScope("s")))
-	_, inherited := f.tills.Handle(aggregate.ContextWithIdempotencyKey(ctx, "k"), "a", pay)
+	_, inherited := f.tills.Handle(aggregates.ContextWithIdempotencyKey(ctx, "k"), "a", pay)
 	_, transact := aggregate.Transact(ctx, f.store, func(w *aggregate.Work) error { return f.tills.In(w, "a").Decide(pay) }, aggregate.WithIdempotencyKey("k", aggregate.InScope("s")))
 	_, inHandler := f.Send(ctx, anything{})
 	for i, err := range []error{option, inherited, transact, inHandler} {
@@ -86,7 +87,7 @@ func TestKeyWithoutRequestIsRefused(t *testing.T) {
 func TestRepeatedSendHasTheSameID(t *testing.T) {
 	t.Parallel()
 	scope := ""
-	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 		return []bus.Middleware{func(next bus.Handler) bus.Handler {
 			return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 				c.Scope = cmp.Or(scope, c.Scope)
@@ -124,13 +125,13 @@ func TestRepeatedSendHasTheSameID(t *testing.T) {
 
 func TestKeyPassedOnByAHandler(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	derived := ""
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		c, _ := bus.CommandFrom(ctx)
-		keyed := aggregate.ContextWithIdempotencyKey(ctx, c.Key)
+		keyed := aggregates.ContextWithIdempotencyKey(ctx, c.Key)
 		if derived != "" {
-			keyed = aggregate.ContextWithIdempotencyKey(ctx, derived, aggregate.ForRequest([]byte(derived)))
+			keyed = aggregates.ContextWithIdempotencyKey(ctx, derived, aggregate.ForRequest([]byte(derived)))
 		}
 		result, err := f.tills.Handle(keyed, "a", payIn{Cents: 1}.Decide)
 		return bus.Reply{Repeated: result.Repeated}, err
@@ -146,7 +147,7 @@ func TestKeyPassedOnByAHandler(t *testing.T) {
 
 func TestKeyIsComparedWithTheAddress(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	send := func(key, to string) (bus.Reply, error) {
 		return f.Send(t.Context(), anything{}, bus.WithKey(key), bus.To(to))
 	}
@@ -168,7 +169,7 @@ func TestKeyIsComparedWithTheAddress(t *testing.T) {
 }
 
 func TestUnusedKeyIsAnError(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	f.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, nil }
 	_, err := f.Send(t.Context(), anything{})
 	var unused *bus.KeyUnusedError

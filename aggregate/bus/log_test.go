@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 var errDeclined = errors.New("declined")
@@ -59,7 +60,7 @@ func TestLogClassifiesOutcomes(t *testing.T) {
 		t.Run(fmt.Sprintf("%s %v", tc.outcome, tc.err), func(t *testing.T) {
 			var logged bytes.Buffer
 			now := newClock(noon)
-			f := newFixture(t, bus.Config{Clock: now.time}, func(*store) []bus.Middleware {
+			f := newFixture(t, buses.Config{Clock: now.time}, func(*store) []bus.Middleware {
 				return []bus.Middleware{bus.Log(slog.New(slog.NewJSONHandler(&logged, nil)), errDeclined)}
 			})
 			f.handle = func(context.Context, anything) (bus.Reply, error) {
@@ -96,7 +97,7 @@ func TestLogClassifiesOutcomes(t *testing.T) {
 
 func TestLogCountsAttempts(t *testing.T) {
 	var logged bytes.Buffer
-	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 		return []bus.Middleware{
 			bus.Log(slog.New(slog.NewTextHandler(&logged, nil))),
 			bus.Retry(aggregate.Retry{Base: time.Nanosecond, Cap: time.Nanosecond}),
@@ -124,7 +125,7 @@ func TestLogCountsAttempts(t *testing.T) {
 // HandleAggregate reports any error of the decision as a refusal, unless the error is transient.
 func TestHandleAggregateMarksRefusals(t *testing.T) {
 	type flaky struct{}
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	bus.HandleAggregate(f.Bus, bus.TypeOf[flaky]("till.flaky"), f.tills, func(flaky) string { return "1" },
 		func(flaky, till) ([]event, error) { return nil, aggregate.Transient(errStranger) })
 	reply, err := f.Send(t.Context(), flaky{})

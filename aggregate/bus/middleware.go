@@ -46,7 +46,7 @@ func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(er
 // [*ForbiddenError]. The command is not executed, and its idempotency key stays unused.
 //
 // An error that means the check itself failed is returned unwrapped: a context error, [eventstore.ErrBusy], or an error
-// marked with [aggregate.Transient]. check must be safe for concurrent use. It is not called for [Bus.End].
+// marked with [aggregate.Transient]. check must be safe for concurrent use. It is not called for the dispatcher.
 //
 // check also runs for a saga's local step, before the saga has committed that step or the ones before it. It may
 // therefore see a command twice, or one that is never sent.
@@ -101,7 +101,7 @@ type admittedKey struct{}
 
 // Admitted returns a context in which [Admit] skips the gate. Use it when the request was admitted before the command
 // existed, for example by an HTTP server before it read the body.
-func Admitted(ctx context.Context) context.Context {
+func (internals) Admitted(ctx context.Context) context.Context {
 	return context.WithValue(ctx, admittedKey{}, true)
 }
 
@@ -109,14 +109,14 @@ func Admitted(ctx context.Context) context.Context {
 // rejected command fails with an [*admission.OverloadedError]. It is not executed, and its idempotency key stays
 // unused.
 //
-// Commands sent by a running handler or under [Admitted] skip the gate. So does a command that is already past its
+// Commands sent by a running handler or admitted by package commandhttp skip the gate. So does a command that is already past its
 // deadline, because only its expiry remains to be stored. A command that reaches its deadline while it waits at the
 // gate is rejected.
 func Admit(gate *admission.Gate) Middleware {
 	requireArg(gate != nil, "admit", "the gate is nil: pass the result of admission.New")
 	return conduct.Declare(conduct.Passive, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (reply Reply, err error) {
-			if ctx.Value(admittedKey{}) != nil || c.PastDeadline(c.now()) {
+			if ctx.Value(admittedKey{}) != nil || c.pastDeadline(c.now()) {
 				return next(ctx, c)
 			}
 			if c.state != nil {
@@ -127,7 +127,7 @@ func Admit(gate *admission.Gate) Middleware {
 				return Reply{}, err
 			}
 			defer func() { pass.Done(err) }()
-			return next(Admitted(ctx), c)
+			return next(internals{}.Admitted(ctx), c)
 		}
 	})
 }
@@ -144,7 +144,7 @@ func Admit(gate *admission.Gate) Middleware {
 // If a dispatcher runs the command, Retry repeats only the decision of an aggregate. Any other handler may have
 // external effects, so the dispatcher alone retries it, and counts each call.
 func Retry(policy aggregate.Retry) Middleware {
-	policy = policy.WithDefaults()
+	policy = aggregates.RetryWithDefaults(policy)
 	return conduct.Declare(conduct.Passive, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.state != nil {

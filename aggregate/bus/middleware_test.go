@@ -17,6 +17,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // allMiddleware returns all middleware in the documented order.
@@ -53,7 +55,7 @@ func TestRejectedCommandLeavesKeyUnused(t *testing.T) {
 		t.Fatal(err)
 	}
 	var logged bytes.Buffer
-	f := newFixture(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(s *store) []bus.Middleware {
+	f := newFixture(t, buses.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(s *store) []bus.Middleware {
 		return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler))
 	})
 	key := []bus.SendOption{bus.WithKey("k"), bus.InScope("s")}
@@ -126,7 +128,7 @@ func pay(till string, cents int64) { panic(leak{payIn{till, cents}}) }
 // A panic value may contain the payload, so only its type is logged. Runtime errors are logged with their text.
 func TestPanicLogOmitsValue(t *testing.T) {
 	var logged bytes.Buffer
-	f := newFixture(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, noMiddleware)
+	f := newFixture(t, buses.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, noMiddleware)
 	for want, boom := range map[string]func(anything){
 		"panic=string ":              func(c anything) { panic("cannot pay " + c.Secret) },
 		"panic=*errors.errorString ": func(c anything) { panic(errors.New(c.Secret)) },
@@ -160,7 +162,7 @@ func TestPanicLogOmitsValue(t *testing.T) {
 
 func TestPanicsOfMiddlewareAndPayloads(t *testing.T) {
 	var logged, traced bytes.Buffer
-	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware {
 		return []bus.Middleware{
 			bus.Log(slog.New(slog.NewTextHandler(&logged, nil))),
 			bus.Trace(func(ctx context.Context, _ *bus.Command) (context.Context, func(error)) {
@@ -198,7 +200,7 @@ func TestMiddlewareOrder(t *testing.T) {
 			}
 		}
 	}
-	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{note("a"), note("b"), note("c")} })
+	f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{note("a"), note("b"), note("c")} })
 	if _, err := f.Send(t.Context(), payIn{}); err != nil {
 		t.Log(err)
 	}
@@ -209,7 +211,7 @@ func TestMiddlewareOrder(t *testing.T) {
 
 func TestAuthorizeReturnsCheckFailuresUnwrapped(t *testing.T) {
 	for _, failure := range []error{eventstore.ErrBusy, context.DeadlineExceeded, &bus.ForbiddenError{Type: "x"}, aggregate.Transient(errStranger)} {
-		f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware {
+		f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware {
 			return []bus.Middleware{bus.Authorize(func(context.Context, *bus.Command) error { return failure })}
 		})
 		if _, err := f.Send(t.Context(), payIn{}); err != failure {
@@ -223,7 +225,7 @@ type pointerValidated struct{ Cents int64 }
 func (c *pointerValidated) Validate() error { return errNegative }
 
 func TestValidateWithPointerReceiver(t *testing.T) {
-	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Validate()} })
+	f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Validate()} })
 	bus.Handle(f.Bus, bus.TypeOf[pointerValidated]("test.pointer"), noopHandler)
 	_, err := f.Send(t.Context(), pointerValidated{})
 	wantError(t, err, errNegative)
@@ -238,7 +240,7 @@ func TestAdmitSkipsAdmittedContexts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Admit(gate)} })
+	f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Admit(gate)} })
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		if s := gate.Stats(); s.Running != 1 {
 			t.Errorf("in the handler: got %+v, want 1 running", s)
@@ -257,7 +259,7 @@ func TestAdmitSkipsAdmittedContexts(t *testing.T) {
 		}
 		return bus.Reply{}, nil
 	}
-	if _, err := f.Send(bus.Admitted(t.Context()), anything{}); err != nil {
+	if _, err := f.Send(inner.Of(f).Admitted(t.Context()), anything{}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -273,7 +275,7 @@ func TestAdmitSkipsLateCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pass.Done(nil)
-	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware { return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler)) })
+	f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware { return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler)) })
 	_, err = f.Send(t.Context(), payIn{"1", 1}, bus.WithDeadline(noon))
 	wantError(t, err, bus.ErrExpired)
 }
@@ -281,7 +283,7 @@ func TestAdmitSkipsLateCommands(t *testing.T) {
 func TestTrace(t *testing.T) {
 	type span struct{}
 	var ended []error
-	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware {
 		return []bus.Middleware{bus.Trace(func(ctx context.Context, c *bus.Command) (context.Context, func(error)) {
 			c.Metadata.Headers[eventstore.HeaderTraceparent] = "child of " + c.Metadata.Headers[eventstore.HeaderTraceparent]
 			return context.WithValue(ctx, span{}, true), func(err error) { ended = append(ended, err) }

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 type openTill struct{}
@@ -22,7 +23,7 @@ func TestNewIDFollowsTheKeyThatMiddlewareSets(t *testing.T) {
 			return next(ctx, c)
 		}
 	}
-	f := newFixture(t, bus.Config{}, func(store *memory.Store) []bus.Middleware { return []bus.Middleware{setKey, bus.Idempotent(store)} })
+	f := newFixture(t, buses.Config{}, func(store *memory.Store) []bus.Middleware { return []bus.Middleware{setKey, bus.Idempotent(store)} })
 	bus.HandleAddressed(f.Bus, bus.TypeOf[openTill]("till.open"), f.tills, openTill.Decide, aggregate.NewID())
 	first, firstErr := f.Send(t.Context(), openTill{})
 	again, err := f.Send(t.Context(), openTill{})
@@ -32,7 +33,7 @@ func TestNewIDFollowsTheKeyThatMiddlewareSets(t *testing.T) {
 }
 
 func TestCommandStoredBeforeNewIDKeepsItsTarget(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	bus.HandleAddressed(f.Bus, bus.TypeOf[openTill]("till.open"), f.tills, openTill.Decide, aggregate.NewID())
 	if reply, err := f.Dispatch(t.Context(), bus.Command{Type: "till.open", Payload: openTill{}, Target: "till-7"}); err != nil || reply.Stream.ID != "7" {
 		t.Errorf("got %+v, %v; want the till 7", reply, err)
@@ -45,6 +46,6 @@ func TestHandleAggregateRefusesNewID(t *testing.T) {
 			t.Errorf("got the panic %q, want the remedy", got)
 		}
 	}()
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	bus.HandleAggregate(f.Bus, bus.TypeOf[openTill]("till.open"), f.tills, func(openTill) string { return "1" }, openTill.Decide, aggregate.NewID())
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // lossyStore counts the uses of idempotency keys, and reports its first appends as unconfirmed.
@@ -49,7 +50,7 @@ func (s *lossyStore) FirstOutcome(ctx context.Context, c eventstore.Claim) (even
 func newLossyBus(outer ...bus.Middleware) (*bus.Bus, *lossyStore) {
 	s := &lossyStore{Store: memory.New(memory.Config{})}
 	retry := aggregate.Retry{Sleep: func(context.Context, time.Duration) error { return nil }}
-	b := bus.New(bus.Config{}, append(outer, bus.Validate(), bus.Retry(retry), bus.Idempotent(s))...)
+	b := buses.New(buses.Config{}, append(outer, bus.Validate(), bus.Retry(retry), bus.Idempotent(s))...)
 	tills := aggregate.NewRepository(s, tillType, aggregate.WithRetry(retry))
 	bus.HandleAggregate(b, payInType, tills, func(c payIn) string { return c.Till }, payIn.Decide)
 	bus.HandleAggregate(b, payOutType, tills, func(c payOut) string { return c.Till }, payOut.Decide, aggregate.Refuses("empty", errEmpty))

@@ -5,24 +5,20 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 )
 
-// Refusals returns what the aggregates and commands of the bus declare with [aggregate.Refuses]. It exists for package
-// daybook.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
-func (b *Bus) Refusals() *refusals.Set { return &b.refusals }
+// Refusals returns what the aggregates and commands of the bus declare with [aggregate.Refuses].
+func (b internals) Refusals() *refusals.Set { return &b.refusals }
 
 // refuseIfDeclared turns the failure of a handler into a refusal if its error is declared. ctx is the handler's.
 func (s *dispatchState) refuseIfDeclared(ctx context.Context, reply Reply, err error) (Reply, error) {
 	if s.route.info.Pure || s.route.isFailure(err) || isTransient(err) || StateOf(reply, err) != OperationFailed {
 		return reply, err
 	}
-	if s.keyed && aggregate.KeyUsed(ctx) { // that call has stored the refusal, or the command may have taken effect
+	if s.keyed && aggregates.KeyUsed(ctx) { // that call has stored the refusal, or the command may have taken effect
 		return reply, err
 	}
 	declared, ok := s.bus.refusals.Match(err)
@@ -33,8 +29,7 @@ func (s *dispatchState) refuseIfDeclared(ctx context.Context, reply Reply, err e
 	}
 	keydetail.NoteCall(ctx, refusals.Possible, nil) // a declaration says nothing of what the handler did first
 	if s.keyed {
-		//lint:ignore SA1019 StoreRefusal is deprecated only for applications.
-		switch storeErr := aggregate.StoreRefusal(ctx, s.outcomes, declared); {
+		switch storeErr := aggregates.StoreRefusal(ctx, s.outcomes, declared); {
 		case errors.Is(storeErr, eventstore.ErrReusedKey): // a refusal would say that the first call had no effect
 			return reply, fmt.Errorf("bus: the key has an earlier outcome, but the handler returned before it could get it: "+
 				"check the rule inside aggregate.Transact or the decision: %w", err)

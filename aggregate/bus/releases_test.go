@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -89,7 +90,7 @@ var otherOrders = map[string]func(*newOrder){
 // release returns a bus whose command "order" has the type C. Its handler writes to the stream of the command's ticket,
 // and returns that ticket.
 func release[C any](store *memory.Store, ticket func(C) uuid.UUID, opts ...bus.TypeOption) *bus.Bus {
-	b, tills := bus.New(bus.Config{}, bus.Idempotent(store)), aggregate.NewRepository(store, tillType)
+	b, tills := buses.New(buses.Config{}, bus.Idempotent(store)), aggregate.NewRepository(store, tillType)
 	bus.Handle(b, bus.TypeOf[C]("order", opts...), func(ctx context.Context, c C) (bus.Reply, error) {
 		result, err := tills.Handle(ctx, ticket(c).String(), payIn{Cents: 1}.Decide)
 		return bus.Reply{Result: ticket(c), Repeated: result.Repeated}, err

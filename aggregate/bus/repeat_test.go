@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // The reply has the code of a stored refusal, both on the first call and on a repeat.
@@ -20,7 +21,7 @@ func TestRepeatKeepsRefusalCode(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	tired, undeclared := errors.New("tired"), errors.New("undeclared refusal")
-	b := bus.New(bus.Config{}, bus.Idempotent(store))
+	b := buses.New(buses.Config{}, bus.Idempotent(store))
 	for name, withoutKey := range map[string]bool{"till.pay-out": false, "till.pay-in": true} {
 		handle := func(ctx context.Context, cents int64) (bus.Reply, error) {
 			refusal := map[int64]error{1: tired, 2: undeclared, 3: nil}[cents]
@@ -62,7 +63,7 @@ func TestTransactRepeatsStoredRefusal(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	undeclared := errors.New("undeclared refusal")
-	b := bus.New(bus.Config{}, bus.Idempotent(store))
+	b := buses.New(buses.Config{}, bus.Idempotent(store))
 	bus.Handle(b, bus.TypeOf[payOut]("till.pay_out"), func(ctx context.Context, c payOut) (bus.Reply, error) {
 		_, err := aggregate.Transact(ctx, store, func(*aggregate.Work) error {
 			if c.Cents > 100 {
@@ -92,7 +93,7 @@ func TestConcurrentRepeatsTakeEffectOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware { return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler)) })
+	f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware { return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler)) })
 	var mu sync.Mutex
 	versions := map[string]map[string]int{}
 	var group sync.WaitGroup
@@ -121,7 +122,7 @@ func TestConcurrentRepeatsTakeEffectOnce(t *testing.T) {
 
 // Concurrent repeats get the stored refusal, although the decision would now succeed.
 func TestConcurrentRepeatsGetStoredRefusal(t *testing.T) {
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	if _, err := f.Send(t.Context(), payOut{"1", 1}, bus.WithKey("k")); err != errEmpty {
 		t.Fatal(err)
 	}

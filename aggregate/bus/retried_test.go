@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestRetriedWriteWithOtherValuesFails(t *testing.T) {
@@ -41,7 +42,7 @@ func TestRetriedWriteWithOtherValuesFails(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // the second write waits for concurrent ones
-				f := newFixture(t, bus.Config{}, idempotent)
+				f := newFixture(t, buses.Config{}, idempotent)
 				bus.HandleAddressed(f.Bus, bus.TypeOf[open]("till.open"), f.tills, func(c open, _ till) ([]event, error) { return []event{paidIn(c)}, nil }, aggregate.NewID())
 				wantError(t, write(attemptContext(t.Context()), f, 1), nil)
 				wantError(t, write(attemptContext(t.Context()), f, 2), keydetail.ErrVaried)
@@ -60,7 +61,7 @@ func TestRetriedWriteWithOtherValuesFails(t *testing.T) {
 
 func TestRetriedWriteThatCannotPayTwiceIsAllowed(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	type fill struct{ Cents int64 }
 	once := func(c fill, s till) ([]event, error) {
 		if s.Cents > 0 {

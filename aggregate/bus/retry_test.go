@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestRetry(t *testing.T) {
@@ -33,7 +34,7 @@ func TestRetry(t *testing.T) {
 				delays = append(delays, d)
 				return ctx.Err()
 			}})
-			f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+			f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 				if tc.keyed {
 					return []bus.Middleware{retry, bus.Idempotent(s)}
 				}
@@ -56,7 +57,7 @@ func TestRetry(t *testing.T) {
 }
 
 func TestRetryEndsInSuccess(t *testing.T) {
-	f := newFixture(t, bus.Config{}, allMiddleware)
+	f := newFixture(t, buses.Config{}, allMiddleware)
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		if f.calls.Load() < 3 {
 			return bus.Reply{}, eventstore.ErrBusy
@@ -71,7 +72,7 @@ func TestRetryEndsInSuccess(t *testing.T) {
 
 // A refusal is not retried, even if its error matches ErrConflict.
 func TestRetrySkipsRefusals(t *testing.T) {
-	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Retry(aggregate.Retry{})} })
+	f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Retry(aggregate.Retry{})} })
 	f.handle = func(context.Context, anything) (bus.Reply, error) {
 		return bus.Reply{Refused: true}, eventstore.ErrConflict
 	}
@@ -81,7 +82,7 @@ func TestRetrySkipsRefusals(t *testing.T) {
 }
 
 func TestRetryEndsWithTheContext(t *testing.T) {
-	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware {
+	f := newFixture(t, buses.Config{}, func(*store) []bus.Middleware {
 		return []bus.Middleware{bus.Retry(aggregate.Retry{Base: time.Hour, Cap: time.Hour})}
 	})
 	ctx, cancel := context.WithCancel(t.Context())

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // crashingStore goes down during its first commit, which it stores. All later uses of a key fail.
@@ -42,7 +43,7 @@ var retryAtOnce = aggregate.Retry{Sleep: func(ctx context.Context, _ time.Durati
 
 func TestOutageAfterAStoredCommandIsUnconfirmed(t *testing.T) {
 	s := &crashingStore{Store: memory.New(memory.Config{})}
-	b := bus.New(bus.Config{}, bus.Retry(retryAtOnce), bus.Idempotent(s))
+	b := buses.New(buses.Config{}, bus.Retry(retryAtOnce), bus.Idempotent(s))
 	tills := aggregate.NewRepository(s, tillType, aggregate.WithRetry(retryAtOnce))
 	bus.Handle(b, payInType, func(ctx context.Context, c payIn) (bus.Reply, error) {
 		_, err := tills.Handle(ctx, c.Till, c.Decide)
@@ -77,7 +78,7 @@ func TestRetryKeepsACommandUnconfirmed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			f := newFixture(t, bus.Config{}, retryThenIdempotent)
+			f := newFixture(t, buses.Config{}, retryThenIdempotent)
 			f.handle = func(context.Context, anything) (bus.Reply, error) {
 				if f.calls.Load() == 1 {
 					return bus.Reply{}, eventstore.ErrUnconfirmed
@@ -113,7 +114,7 @@ func TestRetryReturnsTheOutcomeOfAnUnconfirmedCommand(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			clock := newClock(noon)
-			f := newFixture(t, bus.Config{Clock: clock.time}, retryThenIdempotent)
+			f := newFixture(t, buses.Config{Clock: clock.time}, retryThenIdempotent)
 			if tc.reused {
 				_, err := f.Send(t.Context(), payIn{"other", 1}, bus.WithKey("k"))
 				wantError(t, err, nil)

@@ -12,22 +12,16 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// RouteInfo describes how the commands with a wire name are handled. It is zero for an unknown name. It exists for
-// package commands.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
-func (b *Bus) RouteInfo(name string) (info stage.Info) {
+// RouteInfo describes how the commands with a wire name are handled. It is zero for an unknown name.
+func (b internals) RouteInfo(name string) (info stage.Info) {
 	if r, known := b.routes.Load().byName[name]; known {
 		info = r.info
 	}
 	return info
 }
 
-// Undeclared returns the wire names of the types of [Handle] that lack [CallsOut], by Go type. It exists for package
-// commands.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
-func (b *Bus) Undeclared() map[reflect.Type]string {
+// Undeclared returns the wire names of the types of [Handle] that lack [CallsOut], by Go type.
+func (b internals) Undeclared() map[reflect.Type]string {
 	names := map[reflect.Type]string{}
 	for goType, r := range b.routes.Load().byType {
 		if !r.info.Pure && !r.callsOut {
@@ -38,13 +32,11 @@ func (b *Bus) Undeclared() map[reflect.Type]string {
 }
 
 // Outcomes returns the store that has the outcomes of the bus's commands, or nil if the bus lacks [Idempotent].
-func (b *Bus) Outcomes() ability.Store { return b.outcomes }
+func (b internals) Outcomes() ability.Store { return b.outcomes }
 
 // HandleCall registers the function of a saga.Call under a wire name. Its commands hold a value of the chain's Go type,
 // and have no idempotency key in the store. The only options that apply are [WithLimit] and [Receiver].
-//
-// Deprecated: It only connects Daybook's packages. Use App.Sagas, or commands.HandleCalls without an App.
-func (b *Bus) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...TypeOption) error {
+func (b internals) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...TypeOption) error {
 	var config typeConfig
 	for _, opt := range opts {
 		opt(&config)
@@ -63,7 +55,7 @@ func (b *Bus) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...Ty
 	}
 	updated := &routes{byName: maps.Clone(current.byName), byType: current.byType}
 	updated.byName[name] = &route{
-		name: name, goType: chain.GoType(), codec: chain.Codec(), chain: chain, withoutKey: true, logger: b.logger, strict: true,
+		name: name, goType: chain.GoType(), codec: chain.Codec(), chain: chain, withoutKey: true, logger: b.logger,
 		validate: func(any) error { return nil }, handle: h,
 		info: stage.Info{Call: true, Limit: (*stage.Limit)(config.limit), Receiver: new(atomic.Pointer[stage.Receiver]), Sent: new(stage.Sent)},
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -168,8 +167,7 @@ func (c *Command) idSource(ctx context.Context) ([]byte, error) {
 	if !s.route.exposesIDs() || !s.keyed || s.stage != nil {
 		return source, nil
 	}
-	//lint:ignore SA1019 ForCommand is deprecated only for applications.
-	switch _, err := c.firstOutcome(ctx, aggregate.ForCommand(c.Type, notingMatch(all, &stored))); {
+	switch _, err := c.firstOutcome(ctx, aggregates.ForCommand(c.Type, notingMatch(all, &stored))); {
 	case errors.Is(err, errNoOutcome), err == nil && stored == nil:
 		return source, nil
 	case err != nil:

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 type (
@@ -26,10 +27,10 @@ type (
 	}
 	withNested struct{ Lines []map[string]*withPath }
 	withEmbed  struct {
-		inner `json:"-"`
-		Cents int
+		hidden `json:"-"`
+		Cents  int
 	}
-	inner    struct{ ID string }
+	hidden   struct{ ID string }
 	withMemo struct {
 		At    time.Time `msgpack:"-" json:"at"`
 		cache int       `json:"-"`
@@ -61,8 +62,8 @@ func tillID(c payIn) string { return c.Till }
 // Each configuration mistake panics with a message that names the problem or its remedy.
 func TestSetupMistakesPanic(t *testing.T) {
 	_ = withHidden{hidden: 1}
-	fresh := func() *bus.Bus { return bus.New(bus.Config{}) }
-	tills := newFixture(t, bus.Config{}, noMiddleware).tills
+	fresh := func() *bus.Bus { return buses.New(buses.Config{}) }
+	tills := newFixture(t, buses.Config{}, noMiddleware).tills
 	for name, tc := range map[string]struct {
 		do   func()
 		want string
@@ -82,13 +83,13 @@ func TestSetupMistakesPanic(t *testing.T) {
 			"field withPath.ID: its tag `json:\"-\"` excludes it from storage and from the comparison of repeated requests: name the field in the tag, or remove EncodedAs"},
 		"field left out by msgpack": {func() { bus.TypeOf[withSecret]("x") }, "field withSecret.Note: its tag `msgpack:\"-\"`"},
 		"nested field left out":     {func() { bus.TypeOf[withNested]("x", bus.EncodedAs(eventstore.JSON)) }, "field withNested.Lines[][].ID"},
-		"embedded fields left out":  {func() { bus.TypeOf[withEmbed]("x", bus.EncodedAs(eventstore.JSON)) }, "field withEmbed.inner"},
+		"embedded fields left out":  {func() { bus.TypeOf[withEmbed]("x", bus.EncodedAs(eventstore.JSON)) }, "field withEmbed.hidden"},
 		"nil codec":                 {func() { bus.TypeOf[payIn]("x", bus.EncodedAs(nil)) }, "codec is nil"},
 		"nil target":                {func() { bus.TypeOf[payIn]("x", bus.Target[payIn](nil)) }, "Target has no function"},
 		"target of another type":    {func() { bus.TypeOf[payIn]("x", bus.Target(func(payOut) string { return "" })) }, "bus_test.payOut"},
-		"nil middleware":            {func() { bus.New(bus.Config{}, nil) }, "middleware 1 is nil"},
+		"nil middleware":            {func() { buses.New(buses.Config{}, nil) }, "middleware 1 is nil"},
 		"middleware that returns nil": {func() {
-			bus.New(bus.Config{}, func(bus.Handler) bus.Handler { return nil })
+			buses.New(buses.Config{}, func(bus.Handler) bus.Handler { return nil })
 		}, "returned a nil handler"},
 		"nil handler": {func() { bus.Handle[payIn](fresh(), payInType, nil) }, "handler is nil"},
 		"nil bus":     {func() { bus.Handle(nil, payInType, noopHandler) }, "bus is nil"},
@@ -127,7 +128,7 @@ func TestSetupMistakesPanic(t *testing.T) {
 }
 
 func TestTargetOptionOverridesStream(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	type move struct{ From, To string }
 	bus.HandleAggregate(f.Bus, bus.TypeOf[move]("till.move", bus.Target(func(c move) string { return "all-moves" })), f.tills,
 		func(c move) string { return c.From }, func(move, till) ([]event, error) { return nil, nil })
@@ -142,7 +143,7 @@ func TestTargetOptionOverridesStream(t *testing.T) {
 
 // Handlers may be added while commands are sent.
 func TestHandleWhileSending(t *testing.T) {
-	f := newFixture(t, bus.Config{}, noMiddleware)
+	f := newFixture(t, buses.Config{}, noMiddleware)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

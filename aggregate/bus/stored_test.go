@@ -10,13 +10,14 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 var builtinCodecs = []eventstore.Codec{eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags}
 
 // answeringBus returns a bus whose handler answers a C with the result of answer.
 func answeringBus[C any](codec eventstore.Codec, answer func(C) string) *bus.Bus {
-	b := bus.New(bus.Config{})
+	b := buses.New(buses.Config{})
 	bus.Handle(b, bus.TypeOf[C]("book", bus.EncodedAs(codec)), func(_ context.Context, c C) (bus.Reply, error) {
 		return bus.Reply{Result: answer(c)}, nil
 	})
@@ -91,7 +92,7 @@ func TestSentAndStoredCommandsShareAKey(t *testing.T) {
 		ID  string `daybook:"id"`
 	}
 	command := booking{At: time.Date(2027, 1, 1, 0, 30, 0, 0, time.FixedZone("", 3600)), Fee: 30}
-	f := newFixture(t, bus.Config{}, idempotent)
+	f := newFixture(t, buses.Config{}, idempotent)
 	bus.Handle(f.Bus, bus.TypeOf[booking]("book"), func(ctx context.Context, c booking) (bus.Reply, error) {
 		_, err := f.tills.Handle(ctx, "1", payIn{Cents: 1}.Decide)
 		return bus.Reply{Result: c.ID}, err

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestReplyHasTheTokenOfWhatWasDecidedOn(t *testing.T) {
@@ -28,7 +29,7 @@ func TestReplyHasTheTokenOfWhatWasDecidedOn(t *testing.T) {
 	if _, err := others.Handle(t.Context(), "1", decide); err != nil {
 		t.Fatal(err)
 	}
-	b := bus.New(bus.Config{}, bus.Idempotent(store))
+	b := buses.New(buses.Config{}, bus.Idempotent(store))
 	var result aggregate.Result[bool]
 	bus.Handle(b, bus.TypeOf[light]("lamp.light"), func(ctx context.Context, _ light) (_ bus.Reply, err error) {
 		if _, err = others.Load(ctx, "1"); err == nil {

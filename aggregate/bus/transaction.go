@@ -30,8 +30,7 @@ func (r *registration) addTransaction(b *Bus, store aggregate.Store, result refl
 	if result == reflect.TypeFor[struct{}]() {
 		result = nil
 	}
-	//lint:ignore SA1019 NewTransaction is deprecated only for applications.
-	execute, err := aggregate.NewTransaction(store, result, &b.refusals, opts)
+	execute, err := aggregates.NewTransaction(store, result, &b.refusals, opts)
 	if err != nil {
 		r.fail("%v", err)
 	}
@@ -49,10 +48,8 @@ func (r *registration) addTransaction(b *Bus, store aggregate.Store, result refl
 	})
 }
 
-// CheckResult returns an error unless the commands of a Go type declare that result. It exists for package daybook.
-//
-// Deprecated: It only connects Daybook's packages. Use App.Call.
-func (b *Bus) CheckResult(payload, result reflect.Type) error {
+// CheckResult returns an error unless the commands of a Go type declare that result.
+func (b internals) CheckResult(payload, result reflect.Type) error {
 	r, err := b.routeOf(payload)
 	switch {
 	case err != nil:

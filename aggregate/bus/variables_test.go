@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestDuplicateGetsTheVariableThatItsDecisionSets(t *testing.T) {
@@ -20,7 +21,7 @@ func TestDuplicateGetsTheVariableThatItsDecisionSets(t *testing.T) {
 			return err
 		},
 	} {
-		f := newFixture(t, bus.Config{}, idempotent)
+		f := newFixture(t, buses.Config{}, idempotent)
 		f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 			var invoice int64
 			err := write(ctx, f, func(s till) ([]event, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/validation"
 )
 
@@ -337,8 +338,7 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 	}
 	h := w.Header()
 	headers.applied.write(h)
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	declared := req.api.cfg.Bus.RouteInfo(op.Type).Result
+	declared := inner.Of(req.api.cfg.Bus).RouteInfo(op.Type).Result
 	// An operation omits a very large result, without which the normal response would be wrong.
 	lacksResult := declared != nil && op.State == bus.OperationDone && len(op.Result) == 0
 	if headers.prefer.hasWait && op.Finished() && !lacksResult {

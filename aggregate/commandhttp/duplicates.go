@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/validation"
 )
 
@@ -53,7 +54,7 @@ func (req *request) unlessNewer(key string, unread error) error {
 	ctx, cancel := req.workContext(nil)
 	defer cancel()
 	cfg, scope := req.api.cfg, req.caller.scope()
-	used, err := origin.Place{Store: cfg.Bus.Outcomes(), Scope: scope}.Holds(ctx, key)
+	used, err := origin.Place{Store: inner.Of(cfg.Bus).Outcomes(), Scope: scope}.Holds(ctx, key)
 	if !used && err == nil && cfg.Operations != nil {
 		_, err = cfg.Operations.Operation(ctx, scope, keydetail.OperationID(scope, key))
 		used = err == nil

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 )
@@ -45,8 +46,7 @@ func (a *API) markDeclared(err error) error {
 		errors.Is(err, aggregate.ErrRefused) || aggregate.IsTransient(err) {
 		return err
 	}
-	//lint:ignore SA1019 Refusals is deprecated only for applications.
-	if declared, ok := a.cfg.Bus.Refusals().Match(err); ok {
+	if declared, ok := inner.Of(a.cfg.Bus).Refusals().Match(err); ok {
 		return refusal{declared.Err, declared.Code}
 	}
 	return err

@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -200,7 +201,7 @@ func newUnservedFixture(t testing.TB, configure func(*fixture, *commandhttp.Conf
 	store := memory.New(memory.Config{})
 	f := &fixture{store: store, accounts: aggregate.NewRepository(store, accountType), log: new(safeBuffer)}
 	logger := slog.New(slog.NewTextHandler(f.log, nil))
-	f.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Validate(), f.admit(), bus.Idempotent(store, keys...))
+	f.bus = buses.New(buses.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Validate(), f.admit(), bus.Idempotent(store, keys...))
 	bus.HandleAggregate(f.bus, openType, f.accounts, func(c open) string { return c.ID }, open.Decide)
 	bus.HandleAggregate(f.bus, depositType, f.accounts, func(c deposit) string { return c.ID }, deposit.Decide)
 	bus.HandleAggregate(f.bus, withdrawType, f.accounts, func(c withdraw) string { return c.ID }, withdraw.Decide)

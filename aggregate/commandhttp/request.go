@@ -10,11 +10,13 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
+
+var aggregates = inner.Of(new(aggregate.Work))
 
 // ErrUnauthenticated produces a 401 response. Config.Caller returns or wraps it if a request has no valid credentials.
 var ErrUnauthenticated = errors.New("commandhttp: caller not known")
@@ -43,7 +45,7 @@ type Caller struct {
 func Anonymous(*http.Request) (Caller, error) { return Caller{}, nil }
 
 func (c Caller) scope() string {
-	return cmp.Or(c.Scope, aggregate.ScopeOf(c.metadata()))
+	return cmp.Or(c.Scope, aggregates.ScopeOf(c.metadata()))
 }
 
 func (c Caller) metadata() eventstore.Metadata {
@@ -88,7 +90,7 @@ func (a *API) begin(r *http.Request, class admission.Class, public bool) (*reque
 	ctx := instrument.ForBus(tenancy.AsCaller(takeOver(r.Context())), a.cfg.Bus)
 	ctx = eventstore.WithMetadata(continueTrace(ctx, r.Header), req.caller.metadata())
 	if a.cfg.Gate != nil {
-		ctx = bus.Admitted(ctx) // so that a gate on the bus does not admit the command a second time
+		ctx = inner.Of(a.cfg.Bus).Admitted(ctx) // so that a gate on the bus does not admit the command a second time
 	}
 	req.r = r.WithContext(context.WithValue(ctx, callerKey{}, req.caller))
 	return req, req.admit()

@@ -13,14 +13,14 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
 // tokenRoute returns a function that sends a request with a token to load.
 func tokenRoute(t *testing.T, load func(context.Context)) func() {
-	api, err := New(Config{Bus: bus.New(bus.Config{}), Caller: Anonymous, Logger: slog.New(slog.DiscardHandler)})
+	api, err := New(Config{Bus: buses.New(buses.Config{}), Caller: Anonymous, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestReadsShareATimeoutThatTimeExcludes(t *testing.T) {
 func TestLateTokensAreLoggedHourlyWithTheirCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		api, err := New(Config{Bus: bus.New(bus.Config{}), Caller: Anonymous, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		api, err := New(Config{Bus: buses.New(buses.Config{}), Caller: Anonymous, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -99,7 +100,7 @@ func newParcelFixture(t *testing.T) *parcelFixture {
 }
 
 func (d *parcelFixture) bus() *bus.Bus {
-	b := bus.New(bus.Config{}, bus.Idempotent(d.store))
+	b := buses.New(buses.Config{}, bus.Idempotent(d.store))
 	repository := aggregate.NewRepository(d.store, parcels)
 	bus.HandleAddressed(b, bus.TypeOf[bookParcel]("parcel.book"), repository, bookParcel.Decide)
 	bus.HandleAddressed(b, bus.TypeOf[unbookParcel]("parcel.unbook"), repository, unbookParcel.Decide)

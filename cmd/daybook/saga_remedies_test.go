@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -93,7 +94,7 @@ func (b *faults) definitions() []saga.Definition {
 
 // bus returns a bus whose handler fails as the mode says, such as "refused:ship" or "failed:pay".
 func (b *faults) bus(store *pgstore.Store) *bus.Bus {
-	commandBus := bus.New(bus.Config{}, bus.Idempotent(store))
+	commandBus := buses.New(buses.Config{}, bus.Idempotent(store))
 	bus.Handle(commandBus, bus.TypeOf[doErrand]("errand.do", bus.WithoutKey(), bus.CallsOut()), func(ctx context.Context, c doErrand) (bus.Reply, error) {
 		how, step, _ := strings.Cut(c.Mode, ":")
 		switch {

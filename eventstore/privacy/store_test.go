@@ -28,14 +28,12 @@ func TestValuesThatCouldNotBeErasedAreRefused(t *testing.T) {
 	f.keys.Close()
 	wantIs(t, f.tryAppend(w), privacy.ErrNoKeys)
 	wantIs(t, f.enqueue(w.Events[0]), privacy.ErrNoKeys)
-	_, _, err := eventstore.Prepare(t.Context(), []eventstore.Write{w}) // as a third-party store calls it
-	wantIs(t, err, eventstore.ErrInvalid)
 	must(memory.New(memory.Config{}).Append(t.Context(), w))
 
 	wantIs(t, other.tryAppend(write(events, Registered{Customer: ann.Email, Email: ann.Email})), eventstore.ErrInvalid)
 	w.Stream.ID = ann.Email
 	wantIs(t, other.tryAppend(w), eventstore.ErrInvalid)
-	_, err = events.Encode(Registered{Email: ann.Email})
+	_, err := events.Encode(Registered{Email: ann.Email})
 	wantIs(t, err, eventstore.ErrInvalid)
 	other.forget("bob") // bob has no key yet
 	wantIs(t, other.tryAppend(write(events, bob)), privacy.ErrForgotten)

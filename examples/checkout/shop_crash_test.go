@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/checkout/audit"
@@ -128,10 +126,8 @@ func effects(ctx context.Context, w sagatest.World) (lines []string, _ error) {
 	return lines, nil
 }
 
-func (c *crashFixture) bus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
-	b := bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, append(middleware, bus.Retry(aggregate.Retry{}), bus.Idempotent(w.Store))...)
+func (c *crashFixture) handlers(w sagatest.World, b *bus.Bus) {
 	c.shopFor(w).RegisterCommands(b)
-	return b
 }
 
 // placeOrder returns a function that adds stock and appends the first events of the order.
@@ -270,7 +266,7 @@ func TestCrashEverywhere(t *testing.T) {
 	for name, s := range scenarios {
 		t.Run(name, func(t *testing.T) {
 			c := newCrashFixture(t)
-			crashes := sagatest.Crashes{Define: c.define, Bus: c.bus, Start: c.placeOrder(s.events), Effects: effects, Check: c.check}
+			crashes := sagatest.Crashes{Define: c.define, Handlers: c.handlers, Start: c.placeOrder(s.events), Effects: effects, Check: c.check}
 			if s.withPeople {
 				crashes.Answers = map[string]func(context.Context, sagatest.World) error{}
 				b := s.events[0].(order.Submitted).Basket

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -26,7 +26,7 @@ func TestRequestsTokenHoldsOnAStandby(t *testing.T) {
 	want := func(pool *pgxpool.Pool, prefer string, status int, text string) {
 		t.Helper()
 		for _, view := range []projection.View[string, balance]{r.async, r.inline} {
-			api, err := commandhttp.New(commandhttp.Config{Bus: bus.New(bus.Config{}), Time: timeout, Caller: commandhttp.Anonymous})
+			api, err := commandhttp.New(commandhttp.Config{Bus: buses.New(buses.Config{}), Time: timeout, Caller: commandhttp.Anonymous})
 			check(t, err)
 			commandhttp.Query(api, "GET /", commandhttp.Read[balance]{
 				SQLReads: commandhttp.NoSQL,

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
@@ -242,7 +243,7 @@ func testDeadLetters(s service, name string, start func(recorder)) {
 // testSagas completes one instance and lets an operator compensate another.
 func testSagas(s service) {
 	stock := aggregate.NewRepository(s.store, aggregate.Define("stock", func(n int, e reserved) int { return n + e.Items }, stockEvents))
-	b := bus.New(bus.Config{}, bus.Idempotent(s.store))
+	b := buses.New(buses.Config{}, bus.Idempotent(s.store))
 	bus.HandleAggregate(b, bus.TypeOf[reserve]("stock.reserve"), stock, func(c reserve) string { return c.Order },
 		func(c reserve, _ int) ([]reserved, error) { return []reserved{{c.Items}}, nil })
 	orderID := saga.KeyOf(func(e saga.Event[delivered]) string { return e.Stream.ID })

@@ -36,7 +36,6 @@ func In(stream string, events ...any) Events { return Events{stream, events} }
 // Fold applies the events to v in memory and returns the resulting rows.
 func Fold[K comparable, S any](t testing.TB, v projection.View[K, S], events ...Events) map[K]S {
 	t.Helper()
-	//lint:ignore SA1019 Inspect is deprecated only for applications.
 	if _, err := projection.Inspect(v); err != nil {
 		t.Fatal(err)
 	}

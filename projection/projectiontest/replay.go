@@ -10,7 +10,6 @@ import (
 // checkReplays replays h at once, because a test may restore its variables before its cleanup. live may be zero.
 func checkReplays(t testing.TB, replays *replaycheck.Series, view projection.Definition, h *history, live replaycheck.Image) {
 	t.Helper()
-	//lint:ignore SA1019 Inspect is deprecated only for applications.
 	subject, err := projection.Inspect(view)
 	if err != nil {
 		t.Fatal(err)

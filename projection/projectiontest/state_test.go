@@ -66,7 +66,6 @@ func TestStateViewCombinesFolds(t *testing.T) {
 			if got := projectiontest.Fold(t, c.view, given...); !maps.Equal(got, map[string]string{"1": c.row}) {
 				t.Errorf("the rows are %q, want only %q", got, c.row)
 			}
-			//lint:ignore SA1019 Inspect is deprecated only for applications.
 			subject, err := projection.Inspect(c.view)
 			merged := subject.Keys.Merged(viewcheck.Sources{"typed": {"letter", "memo"}, "signed": {"deed"}})
 			if err != nil || strings.Join(merged, " ") != c.merged {
@@ -112,7 +111,6 @@ func TestStateViewRefusesInvalidDefinitions(t *testing.T) {
 		"nil fold":          {viewOfFolds(nil, projection.OnAll[string](deeds, nil)), "Folds[0]", "a function"},
 		"other catalog":     {viewOfFolds(eventstore.NewCatalog(eventstore.TypeOf[signed]("typed")), projection.StateOf(letters)), "disagree", "its own name"},
 	} {
-		//lint:ignore SA1019 Inspect is deprecated only for applications.
 		_, err := projection.Inspect(c.view)
 		if err == nil || !strings.Contains(err.Error(), c.cause) || !strings.Contains(err.Error(), c.remedy) {
 			t.Errorf("%s: got the error %v, want one with %q and %q", name, err, c.cause, c.remedy)

@@ -30,7 +30,6 @@ func TestAuditComparesWindowsWithARecount(t *testing.T) {
 		livetest.Check(t, projection.Install(w.ctx, w.pool, window.New(same)))
 		livetest.Check(t, w.runner(projection.Config{}, window.New(same)).CatchUp(w.ctx, token))
 		for want, cfg := range []window.Config[int]{same, changed} {
-			//lint:ignore SA1019 Inspect is deprecated only for applications.
 			subject, err := projection.Inspect(window.New(cfg))
 			livetest.Check(t, err)
 			found, err := new(viewcheck.Audits).Run(w.ctx, viewcheck.Log{Pool: w.pool, SafeHead: w.store.SafeHead}, []viewcheck.Subject{subject})
@@ -70,7 +69,6 @@ func TestEarlierWindowIsRebuiltOrFrozen(t *testing.T) {
 			cfg.Late = c.rule
 			view := window.New(cfg)
 			livetest.Check(t, projection.Install(w.ctx, w.pool, view))
-			//lint:ignore SA1019 Inspect is deprecated only for applications.
 			subject, err := projection.Inspect(view)
 			livetest.Check(t, err)
 			found, err := new(viewcheck.Audits).Run(w.ctx, viewcheck.Log{Pool: w.pool, SafeHead: w.store.SafeHead}, []viewcheck.Subject{subject})

@@ -76,7 +76,6 @@ func New[S any](cfg Config[S]) *View[S] {
 			return func(value *S) error { return settle(reflect.ValueOf(value).Elem()) }
 		}
 	}
-	//lint:ignore SA1019 NewExtension is deprecated only for applications.
 	defined := projection.NewExtension(x)
 	v.definition, v.reader = defined, defined
 	if err := defined.Err(); err != nil {

@@ -61,7 +61,7 @@ func TestCrashEverywhereCallsHaveOneEffect(t *testing.T) {
 		return slices.Sorted(maps.Values(p.effects)), nil
 	}
 	sagatest.CrashEverywhere(t, new(provider).definition(), sagatest.Crashes{
-		Bus: journeyBus, Start: plan(""), Effects: effects,
+		Handlers: journeyHandlers, Start: plan(""), Effects: effects,
 		Define: func(w sagatest.World) saga.Definition {
 			p := &provider{effects: map[string]string{}}
 			providers.Store(w, p)

@@ -88,7 +88,7 @@ func checkGuests(ctx context.Context, w sagatest.World, ended sagatest.State) er
 
 func partyCrashes(silent ...string) sagatest.Crashes {
 	s := sagatest.Crashes{
-		Bus: journeyBus, Start: plan(""), Cancel: recordForParty(calledOff{}), Check: checkGuests, Silent: silent,
+		Handlers: journeyHandlers, Start: plan(""), Cancel: recordForParty(calledOff{}), Check: checkGuests, Silent: silent,
 		Answers: map[string]func(context.Context, sagatest.World) error{},
 	}
 	for _, guest := range guests {

@@ -23,11 +23,13 @@ type World struct {
 }
 
 // Crashes describes the scenario of [CrashEverywhere]: how to start one saga instance, and the real handlers of its
-// commands. Bus and Start are required.
+// commands. Handlers and Start are required.
 type Crashes struct {
-	// Bus returns a bus with the handlers of all the saga's commands. Pass middleware to bus.New first, followed by
-	// [bus.Idempotent] with w.Store and any middleware of your own. CrashEverywhere adds the functions of [saga.Call].
-	Bus func(w World, middleware ...bus.Middleware) *bus.Bus
+	// Handlers registers the handlers of all the saga's commands on b, with repositories on w.Store. As in an App, b
+	// validates, retries and deduplicates commands. CrashEverywhere adds the functions of [saga.Call].
+	Handlers func(w World, b *bus.Bus)
+	// Middleware is your App's Config.Middleware, if the commands need it.
+	Middleware []bus.Middleware
 	// Define, if set, returns the definition for one run. Use it to bind the functions of a [saga.Call] to a fake
 	// provider of that run alone, because runs are concurrent. Its name must be that of the definition under test.
 	Define func(w World) saga.Definition
@@ -92,8 +94,8 @@ type State = flow.State
 // The definition must be deterministic. So must the handlers, apart from the effects of a repeated command.
 func CrashEverywhere(t *testing.T, def saga.Definition, s Crashes) {
 	t.Helper()
-	if s.Bus == nil || s.Start == nil {
-		t.Fatal("sagatest: CrashEverywhere: Crashes.Bus or Crashes.Start is nil: set both")
+	if s.Handlers == nil || s.Start == nil {
+		t.Fatal("sagatest: CrashEverywhere: Crashes.Handlers or Crashes.Start is nil: set both")
 	}
 	if err := def.Validate(); err != nil {
 		t.Fatalf("sagatest: invalid definition:\n%v", err)

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,10 +15,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -164,8 +168,16 @@ func (r *crashRun) supervise(ctx context.Context, name string, process func(cont
 	}
 }
 
+// newBus returns the bus of one process. The middleware of its faults comes first.
+func (r *crashRun) newBus(faults ...bus.Middleware) *bus.Bus {
+	builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(r.store)}
+	b := buses.New(buses.Config{}, slices.Concat(faults, r.scenario.Middleware, builtIn)...)
+	r.scenario.Handlers(r.world, b)
+	return b
+}
+
 func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
-	b := r.scenario.Bus(r.world)
+	b := r.newBus()
 	if err := dispatch.HandleCalls(b, r.def); err != nil {
 		return err
 	}
@@ -203,7 +215,7 @@ func (r *crashRun) awaitThaw() {
 }
 
 func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error {
-	b := r.scenario.Bus(r.world, func(next bus.Handler) bus.Handler {
+	b := r.newBus(func(next bus.Handler) bus.Handler {
 		return func(commandCtx context.Context, c *bus.Command) (bus.Reply, error) {
 			name := "command " + c.Type
 			r.reachCommand(ctx, name+" received")
@@ -234,11 +246,9 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 // handResultsToManager makes the dispatcher on b hand the results of calls to the manager, as it does if they share a bus.
 func (r *crashRun) handResultsToManager(b *bus.Bus) {
 	for _, name := range b.Types() {
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		if route := b.RouteInfo(name).Receiver; route != nil {
+		if route := inner.Of(b).RouteInfo(name).Receiver; route != nil {
 			route.Store(new(stage.Receiver(func(ctx context.Context, result stage.Result) bool {
-				//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-				receive := r.managerBus.Load().RouteInfo(name).Receiver.Load() // the manager has sent the command, so it has a bus
+				receive := inner.Of(r.managerBus.Load()).RouteInfo(name).Receiver.Load() // the manager has sent the command, so it has a bus
 				return receive != nil && (*receive)(ctx, result)
 			})))
 		}

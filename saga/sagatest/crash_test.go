@@ -74,14 +74,12 @@ func (c release) decide(b booking) ([]bookingEvent, error) {
 	return []bookingEvent{released{}}, nil
 }
 
-func journeyBus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
-	b := bus.New(bus.Config{}, append(middleware, bus.Idempotent(w.Store))...)
+func journeyHandlers(w sagatest.World, b *bus.Bus) {
 	repository := aggregate.NewRepository(w.Store, bookings)
 	bus.HandleAggregate(b, bookType, repository, func(c book) string { return c.Item + "-" + c.Journey }, book.decide)
 	bus.HandleAggregate(b, releaseType, repository, func(c release) string { return c.Item + "-" + c.Journey }, release.decide)
 	bus.HandleAggregate(b, notifyType, aggregate.NewRepository(w.Store, notifications), func(c notify) string { return c.Journey },
 		func(_ notify, _ int) ([]notified, error) { return []notified{{}}, nil })
-	return b
 }
 
 func (j journey) booked(saga.Event[booked]) journey { return j }
@@ -144,12 +142,12 @@ func checkBookings(ctx context.Context, w sagatest.World, ended sagatest.State) 
 
 func TestCrashEverywhereCompleted(t *testing.T) {
 	testscale.Long(t)
-	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan(""), Check: checkBookings})
+	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Handlers: journeyHandlers, Start: plan(""), Check: checkBookings})
 }
 
 func TestCrashEverywhereCompensated(t *testing.T) {
 	testscale.Long(t)
-	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan("car"), Check: checkBookings})
+	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Handlers: journeyHandlers, Start: plan("car"), Check: checkBookings})
 }
 
 // planFullCar starts a journey whose car is refused, and waits for its end.
@@ -164,7 +162,7 @@ func planFullCar(ctx context.Context, w sagatest.World) error {
 // The refusal of the car cancels the room's deadline. Here that happens before the run looks for the deadline.
 func TestLateStepWhoseDeadlineIsCancelled(t *testing.T) {
 	t.Parallel()
-	got := sagatest.RunWithholding(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: planFullCar, Check: checkBookings}, "room")
+	got := sagatest.RunWithholding(t, journeys, sagatest.Crashes{Handlers: journeyHandlers, Start: planFullCar, Check: checkBookings}, "room")
 	if got != "compensated" {
 		t.Errorf("got a %s journey, want it compensated", got)
 	}
@@ -173,7 +171,7 @@ func TestLateStepWhoseDeadlineIsCancelled(t *testing.T) {
 // The refusal of the car can reach the saga before the room's command starts. The room is then never booked.
 func TestParallelStepThatARefusalOvertakesHasNoEffect(t *testing.T) {
 	t.Parallel()
-	sagatest.CompareOvertaken(t, t, journeys, sagatest.Crashes{Bus: journeyBus, Start: planFullCar, Check: checkBookings}, "room")
+	sagatest.CompareOvertaken(t, t, journeys, sagatest.Crashes{Handlers: journeyHandlers, Start: planFullCar, Check: checkBookings}, "room")
 }
 
 // Both runs lose the row of an undo, as if the saga had never sent it. Their effects differ.
@@ -184,7 +182,7 @@ func TestOvertakenRunMustUndoItsOtherSteps(t *testing.T) {
 		return []string{w.Pool.Config().ConnConfig.Database}, err
 	}
 	run := &failureLog{TB: t}
-	sagatest.CompareOvertaken(t, run, journeys, sagatest.Crashes{Bus: journeyBus, Start: planFullCar, Effects: loseUndo}, "room")
+	sagatest.CompareOvertaken(t, run, journeys, sagatest.Crashes{Handlers: journeyHandlers, Start: planFullCar, Effects: loseUndo}, "room")
 	if want := "were not undone: seat"; !strings.Contains(run.text, want) {
 		t.Errorf("got the failures %q, want %q", run.text, want)
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 	"github.com/daybook-go/daybook/saga"
@@ -163,8 +162,7 @@ func (p preparer) Prepare(ctx context.Context, to string, payload any) (flow.Com
 	}
 	message := eventstore.To(defaultStream, eventstore.AnyVersion, eventstore.EventData{ID: uuid.Max, Type: "command", ContentType: eventstore.Msgpack.ContentType()})
 	message.PartitionKey = to // the outbox validates a target like a partition key
-	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
-	if _, _, err := eventstore.PreparePersonal(ctx, []eventstore.Write{message}, personal.Protected{}); err != nil {
+	if _, _, err := eventstore.Prepare(ctx, []eventstore.Write{message}); err != nil {
 		return flow.Command{}, fmt.Errorf("the outbox rejects its target: %w", err)
 	}
 	c := flow.Command{Type: reflect.TypeOf(payload).String(), Target: to, ContentType: eventstore.Msgpack.ContentType(), Data: data, Payload: payload}

@@ -151,7 +151,7 @@ func withAgency(define func(*agency) saga.Definition) (sagatest.Crashes, func(sa
 		return a.(*agency).recorded()
 	}
 	return sagatest.Crashes{
-		Bus: journeyBus, Start: plan(""),
+		Handlers: journeyHandlers, Start: plan(""),
 		Define: func(w sagatest.World) saga.Definition {
 			a := new(agency)
 			agencies.Store(w, a)

@@ -17,6 +17,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -79,14 +81,14 @@ func testDefinitions(f *fixture) {
 	f.raises(f.release(func(r *Release) { r.Program.NeedsKeys = true }), "source of keys", "Config.Privacy.KMS")
 
 	shard := func(concurrency int) *bus.Bus {
-		b := bus.New(bus.Config{})
+		b := buses.New(buses.Config{})
 		limit := bus.WithLimit(&bus.Limit{Concurrency: concurrency})
 		bus.Handle(b, bus.TypeOf[pay]("pay", limit, bus.CallsOut()), func(context.Context, pay) (bus.Reply, error) { return bus.Reply{}, nil })
 		return b
 	}
 	withLimits := func(first, second int) option {
 		return func(r *Release) {
-			r.Limits = &limits.Group{Shards: map[string]limits.Routes{"a": shard(first), "b": shard(second)}}
+			r.Limits = &limits.Group{Shards: map[string]limits.Routes{"a": inner.Of(shard(first)), "b": inner.Of(shard(second))}}
 		}
 	}
 	f.passes(f.release(withLimits(1, 1)), "shared limits")

@@ -10,10 +10,10 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/wiring"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -109,7 +109,7 @@ func (f *fixture) open(inline ...projection.Definition) {
 }
 
 func (f *fixture) release(options ...option) *Checker {
-	r := Release{Program: new(wiring.Program), Bus: bus.New(bus.Config{})}
+	r := Release{Program: new(wiring.Program), Bus: buses.New(buses.Config{})}
 	r.Settings = Settings{Schema: "daybook", Logger: f.log.Logger(), RunsSagas: true, RunsMessaging: true}
 	for _, change := range options {
 		change(&r)

@@ -36,7 +36,6 @@ func checkMirrors(ctx context.Context, in input, _ *outcome) error {
 		active, exists := versions.ActiveOf(builds)
 		for _, p := range in.Program.Projections() {
 			if exists && p.ConsumerRef().Name == active.Name {
-				//lint:ignore SA1019 Inspect is deprecated only for applications.
 				subject, _ := projection.Inspect(p) // the wiring is valid
 				errs = append(errs, versions.CheckMirror(name, active, subject.Declared(in.Tenants)))
 			}

@@ -1,7 +1,5 @@
 package preflight
 
-//lint:file-ignore SA1019 This file connects Daybook's packages, through names that are deprecated for applications.
-
 import (
 	"cmp"
 	"context"
@@ -12,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -170,7 +169,7 @@ func (rel Release) Claims() []names.Claim {
 	add := func(kind names.Kind, name string, triggers ...string) {
 		claims = append(claims, names.Claim{Name: names.Name{Kind: kind, Name: name}, Triggers: triggers})
 	}
-	commands := rel.Bus.StoredTypes()
+	commands := inner.Of(rel.Bus).StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
 		add(names.Command, name)
 		claims[len(claims)-1].Types = shape.Set{Kind: shape.Command, Types: upcast.Types{name: {Name: name, Chain: commands[name]}}}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/evolution/names"
@@ -88,8 +89,7 @@ func hasCall(d saga.Definition, name string) bool {
 
 // sends reports whether a definition declares a step that sends a command type.
 func (rel Release) sends(d saga.Definition, commandType string) bool {
-	//lint:ignore SA1019 StoredTypes is deprecated only for applications.
-	chain := rel.Bus.StoredTypes()[commandType]
+	chain := inner.Of(rel.Bus).StoredTypes()[commandType]
 	parts, _ := flow.PartsOf(d)
 	return chain != nil && slices.ContainsFunc(parts.Sends, func(s flow.Send) bool { return s.Payload == chain.GoType() })
 }

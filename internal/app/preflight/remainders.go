@@ -65,7 +65,6 @@ func impliedRemainders(rel Release) (found []Finding) {
 		add(deletionUnchecked, consumer, place, "delete the data there yourself")
 	}
 	for _, p := range rel.Program.Projections() {
-		//lint:ignore SA1019 Inspect is deprecated only for applications.
 		s, _ := projection.Inspect(p) // the wiring is valid
 		b := s.Declared(rel.Tenants)
 		if s.Erasure == versions.EraseExceptEffects {

@@ -24,7 +24,6 @@ func checkTenantSQL(ctx context.Context, in input, _ *outcome) error {
 	}
 	var open several
 	for _, p := range in.Program.Projections() {
-		//lint:ignore SA1019 CheckTenants is deprecated only for applications.
 		if err := projection.CheckTenants(ctx, in.Pool, p, upgrades); err != nil {
 			open = append(open, err)
 		}

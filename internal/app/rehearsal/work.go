@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -61,8 +62,7 @@ func (r *run) checkCommand(result *commandResult, c shapecheck.WaitingCommand) e
 	result.Checked++
 	cause := "this type has no handler"
 	if result.owner == names.ThisRelease {
-		//lint:ignore SA1019 CheckStored is deprecated only for applications.
-		_, err := r.Bus.CheckStored(c.Type, c.ContentType, c.Data)
+		_, err := inner.Of(r.Bus).CheckStored(c.Type, c.ContentType, c.Data)
 		if err == nil || viewcheck.IsMissingKey(err) {
 			return err
 		}

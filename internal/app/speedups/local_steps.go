@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/conduct"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -19,10 +20,8 @@ func (s Setup) localSagas() map[string][]flow.Parts {
 		return nil
 	}
 	local := map[reflect.Type]bool{}
-	//lint:ignore SA1019 StoredTypes is deprecated only for applications.
-	for name, chain := range s.Bus.StoredTypes() {
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		if s.Bus.RouteInfo(name).CanBeLocal() {
+	for name, chain := range inner.Of(s.Bus).StoredTypes() {
+		if inner.Of(s.Bus).RouteInfo(name).CanBeLocal() {
 			local[chain.GoType()] = true
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/app/wiring"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/conduct"
 	"github.com/daybook-go/daybook/internal/store/inlining"
@@ -78,8 +79,7 @@ func (s Setup) inlineHandlers(speedup ability.Speedup) (all []ability.Off) {
 const declareMiddleware = "wrap the middleware in bus.Observing if it only observes"
 
 func (s Setup) omittedOutcomes() []ability.Off {
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if !slices.ContainsFunc(s.Bus.Types(), func(name string) bool { return s.Bus.RouteInfo(name).Pure }) {
+	if !slices.ContainsFunc(s.Bus.Types(), func(name string) bool { return inner.Of(s.Bus).RouteInfo(name).Pure }) {
 		return nil
 	}
 	return ofApp(ability.OmittedOutcomes, s.blameMiddleware(conduct.Level.SharesKeys, ability.Reason{

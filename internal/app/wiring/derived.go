@@ -18,7 +18,6 @@ import (
 // InspectAll returns the untyped forms of projections.
 func InspectAll(projections []projection.Definition) (subjects []viewcheck.Subject, err error) {
 	for _, p := range projections {
-		//lint:ignore SA1019 Inspect is deprecated only for applications.
 		s, err := projection.Inspect(p)
 		if err != nil {
 			return nil, err

@@ -25,7 +25,6 @@ func (w *Program) CheckMirrors(onShard bool) error {
 			if !onShard || p.ConsumerRef() != view {
 				continue
 			}
-			//lint:ignore SA1019 Inspect is deprecated only for applications.
 			if subject, err := projection.Inspect(p); err == nil && !subject.Declared(true).MirrorTable().PerTenant {
 				errs = append(errs, fmt.Errorf("mirror %q: its view %s is Global, so the shards would overwrite each other's rows: mirror a view without Global", m.Name(), view))
 			}

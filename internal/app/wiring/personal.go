@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -78,11 +79,9 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 			}
 		}
 	}
-	//lint:ignore SA1019 StoredTypes is deprecated only for applications.
-	commands := b.StoredTypes()
+	commands := inner.Of(b).StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		info := b.RouteInfo(name)
+		info := inner.Of(b).RouteInfo(name)
 		if !info.Call { // the payload of a call is a state or an event
 			check("command", name, commands[name], events)
 		}

@@ -270,12 +270,6 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-func TestOtherStoresRefuseTags(t *testing.T) {
-	t.Parallel()
-	_, _, err := eventstore.Prepare(t.Context(), []eventstore.Write{write(t, "", Named{"ann"})})
-	wantIs(t, err, eventstore.ErrInvalid)
-}
-
 func TestInvalidDeclarationsPanic(t *testing.T) {
 	t.Parallel()
 	room := func(e Cleaned) string { return e.Room }

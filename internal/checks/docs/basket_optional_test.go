@@ -106,11 +106,9 @@ func TestOptionalItemsCrashEverywhere(t *testing.T) {
 	step.Do = saga.SendEach(func(b Basket, seat string) (string, seatChange) { return seat, seatChange{seat, b.ID, false} })
 	step.Undo = saga.SendEach(func(b Basket, seat string) (string, seatChange) { return seat, seatChange{seat, b.ID, true} })
 	sagatest.CrashEverywhere(t, freeSeatsSaga(step), sagatest.Crashes{
-		Bus: func(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
-			b := bus.New(bus.Config{}, append(middleware, bus.Idempotent(w.Store))...)
+		Handlers: func(w sagatest.World, b *bus.Bus) {
 			seats := aggregate.NewRepository(w.Store, ResourceType)
 			bus.HandleAggregate(b, bus.TypeOf[seatChange]("seat.change"), seats, func(c seatChange) string { return c.Seat }, seatChange.decide)
-			return b
 		},
 		Start: func(ctx context.Context, w sagatest.World) error {
 			_, takeErr := aggregate.NewRepository(w.Store, ResourceType).Handle(ctx, "1B", Reserve{"other"}.Decide)

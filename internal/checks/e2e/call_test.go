@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -331,7 +332,7 @@ func TestCallsRefuseStrangersAndOptions(t *testing.T) {
 	t.Parallel()
 	var calls callLog[signup]
 	def := signupSaga(saga.Step[signup]{Name: "admit", Do: saga.Call(calls.record, nil), Pivot: true})
-	b := bus.New(bus.Config{})
+	b := buses.New(buses.Config{})
 	if err := dispatch.HandleCalls(b, def); err != nil {
 		t.Fatal(err)
 	}

@@ -29,6 +29,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
@@ -237,7 +238,7 @@ func TestEveryExportedErrorHasAnHTTPStatus(t *testing.T) {
 	type fail struct{}
 	var failure error
 	quiet := slog.New(slog.DiscardHandler)
-	commandBus := bus.New(bus.Config{Logger: quiet})
+	commandBus := buses.New(buses.Config{Logger: quiet})
 	bus.Handle(commandBus, bus.TypeOf[fail]("fail"), func(context.Context, fail) (bus.Reply, error) { return bus.Reply{}, failure })
 	api, err := commandhttp.New(commandhttp.Config{Bus: commandBus, Logger: quiet, Caller: commandhttp.Anonymous})
 	livetest.Check(t, err)

@@ -16,9 +16,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
+
+var aggregates = inner.Of(new(aggregate.Work))
 
 // lapsedQuotes has the quotes that have expired. Each test uses its own.
 var lapsedQuotes sync.Map
@@ -123,7 +126,7 @@ func TestInvalidDuplicateGetsItsFirstOutcome(t *testing.T) {
 		late, err := d.Enqueue(d.ctx, "1", d.command, bus.WithKey("sent"))
 		livetest.Check(t, err)
 		d.Settle(t)
-		scope := aggregate.ScopeOf(eventstore.MetadataFrom(d.ctx))
+		scope := aggregates.ScopeOf(eventstore.MetadataFrom(d.ctx))
 		if op, err := d.Queue().Operation(d.ctx, scope, late); err != nil || op.State != bus.OperationDone {
 			t.Errorf("got the operation %+v and %v, want the first success", op, err)
 		}

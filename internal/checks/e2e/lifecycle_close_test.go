@@ -70,9 +70,6 @@ func TestEveryAppendPathClosesTheStream(t *testing.T) {
 			t.Errorf("got %v, want a conflict", err)
 		}
 		mustHandleTill(t, r, "other0", tillEmits(tillPaid{1})) // the rejected append has closed nothing
-		if _, _, err := eventstore.Prepare(ctx, []eventstore.Write{stale}); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("a store that cannot close got %v, want ErrInvalid", err)
-		}
 	})
 }
 

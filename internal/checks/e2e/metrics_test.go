@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -118,7 +119,7 @@ func TestMetricsCountCommands(t *testing.T) {
 		_, err := app.Send(t.Context(), "812", command)
 		apptest.WantError(t, err, "")
 	}
-	if _, err := app.Bus().End(t.Context(), bus.Command{Type: "unknown-812", Key: "k", Data: []byte{0x80}}); !errors.Is(err, bus.ErrExpired) {
+	if _, err := inner.Of(app.Bus()).End(t.Context(), bus.Command{Type: "unknown-812", Key: "k", Data: []byte{0x80}}); !errors.Is(err, bus.ErrExpired) {
 		t.Fatalf("End returned %v, want ErrExpired", err)
 	}
 	for name := range app.await(series{

@@ -274,12 +274,10 @@ func TestTestKitsNeedNoEncryptionKeys(t *testing.T) {
 func TestEncryptedSagaSurvivesCrashes(t *testing.T) {
 	testscale.Long(t)
 	sagatest.CrashEverywhere(t, welcomeSaga, sagatest.Crashes{
-		Bus: func(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
-			b := bus.New(bus.Config{}, append(middleware, bus.Idempotent(w.Store))...)
+		Handlers: func(w sagatest.World, b *bus.Bus) {
 			greetings := aggregate.Define("greeting", func(n int, _ any) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[greetMember]("greeted")))
 			bus.HandleAddressed(b, bus.TypeOf[greetMember]("member.greet"), aggregate.NewRepository(w.Store, greetings),
 				func(g greetMember, _ int) ([]any, error) { return []any{g}, nil })
-			return b
 		},
 		Start: func(ctx context.Context, w sagatest.World) error {
 			_, err := aggregate.NewRepository(w.Store, memberType).Handle(ctx, "ann", annJoins.decide)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/app/instrument/appview"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -101,8 +102,7 @@ func enter(ctx context.Context, t *testing.T, app *daybook.App, e behindEntry, n
 	if e.Poison {
 		size = 1
 	}
-	//lint:ignore SA1019 Describe is deprecated only for applications.
-	holdsHead, err := app.Describe().Pool.Begin(ctx)
+	holdsHead, err := appview.Of(app).Pool.Begin(ctx)
 	livetest.Check(t, err)
 	defer holdsHead.Rollback(ctx)
 	enterAtOnce(ctx, t, app.WithTx(holdsHead), e, streams, 1, streams+1)

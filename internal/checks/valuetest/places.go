@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -71,7 +72,7 @@ type Fixture struct {
 
 // NewFixture returns a Fixture that ends with the test.
 func NewFixture(t *testing.T) *Fixture {
-	f := &Fixture{t: t, pool: pgtest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
+	f := &Fixture{t: t, pool: pgtest.New(t), bus: buses.New(buses.Config{}), views: map[string]string{}}
 	store, err := pgstore.New(t.Context(), f.pool, pgstore.Config{})
 	f.must(err)
 	t.Cleanup(store.Close)
@@ -219,7 +220,7 @@ func roundTripSaga[T any](f *Fixture, v T) (got T, err error) {
 }
 
 func roundTripCommand[T any](f *Fixture, v T) (got T, err error) {
-	b := bus.New(bus.Config{})
+	b := buses.New(buses.Config{})
 	bus.Handle(b, bus.TypeOf[T]("value"), func(_ context.Context, c T) (bus.Reply, error) { got = c; return bus.Reply{}, nil })
 	c, err := b.Prepare(f.t.Context(), v)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -22,7 +23,7 @@ func (f *fixture) awaitRows(n int) {
 
 // startWithoutPut runs a leader that has no handler for put and keeps its lease.
 func (f *fixture) startWithoutPut() (stop func() error) {
-	b := bus.New(bus.Config{}, bus.Idempotent(f.store))
+	b := buses.New(buses.Config{}, bus.Idempotent(f.store))
 	bus.HandleAggregate(b, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{Workers: 1, WaitForHandler: time.Hour, Lease: time.Hour})
 	livetest.Check(f.t, err)
@@ -93,7 +94,7 @@ func TestClaimLeavesLaterCommandsToTheProcessWithTheirHandler(t *testing.T) {
 	f.send(put{"a", 1})
 	behind := f.send(add{"a", 2})
 	f.awaitRows(2)
-	onlyPut := bus.New(bus.Config{}, bus.Idempotent(f.store))
+	onlyPut := buses.New(buses.Config{}, bus.Idempotent(f.store))
 	bus.Handle(onlyPut, putType, func(ctx context.Context, c put) (bus.Reply, error) {
 		_, err := f.tills.Handle(ctx, c.Till, add(c).Decide)
 		return bus.Reply{}, err
@@ -135,7 +136,7 @@ func TestCommandWithoutAHandlerFailsBehindAnOpenBreaker(t *testing.T) {
 	livetest.Check(t, stop())
 	f.exec("UPDATE daybook.queued_commands SET handover_until = NULL")
 	f.exec("UPDATE daybook.command_lanes SET opened_at = now(), probe_at = now()")
-	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{})
+	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), buses.New(buses.Config{}, bus.Idempotent(f.store)), Config{})
 	livetest.Check(t, err)
 	f.start(d)
 	if o := f.awaitState(id, bus.OperationFailed); o.Code != commands.CodeUnknownType {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -175,7 +176,7 @@ func TestNewDispatcherRejectsInvalidConfig(t *testing.T) {
 func TestHealthReportsMissingIdempotent(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	b := bus.New(bus.Config{})
+	b := buses.New(buses.Config{})
 	bus.HandleAggregate(b, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{})
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -51,8 +52,7 @@ func (d *Dispatcher) withEarlierAttempts(e *entry, res result) result {
 		earlierFailures--
 	}
 	switch {
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	case res.state != bus.OperationRefused && !invalid, res.effect == refusals.Evident, d.bus.RouteInfo(e.command.Type).Pure:
+	case res.state != bus.OperationRefused && !invalid, res.effect == refusals.Evident, inner.Of(d.bus).RouteInfo(e.command.Type).Pure:
 	case res.effect == refusals.NoEffect && !res.handlerSkipped: // the handler's word covers all its attempts
 	case e.earlierEffect.NeedsUndo():
 		res.effect = e.earlierEffect
@@ -68,8 +68,7 @@ func (d *Dispatcher) withEffectBeforeClosing(e *entry, res result) result {
 	if res.code != commands.CodeSagaOver {
 		return res
 	}
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	attempted := (e.earlierEffect.NeedsUndo() || e.retry.failures > 0) && !d.bus.RouteInfo(e.command.Type).Pure
+	attempted := (e.earlierEffect.NeedsUndo() || e.retry.failures > 0) && !inner.Of(d.bus).RouteInfo(e.command.Type).Pure
 	switch scheduler := d.scheduler.Load(); {
 	case attempted, scheduler.sentBeforeCrash(e), e.turn.claimed && crash.Watched(d.conns):
 		res.effect = refusals.Interrupted

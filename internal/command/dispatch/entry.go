@@ -110,7 +110,7 @@ func (e *entry) scope() string { return tenancy.Scope(e.tenant, wire.ScopeOf(e.c
 // line returns the line in which the command waits. The caller holds scheduler.mu.
 func (e *entry) line() queue.Line {
 	switch class := e.command.Class; {
-	case e.recheck || e.cancelled || e.decodeErr != nil || e.command.PastDeadline(time.Now()):
+	case e.recheck || e.cancelled || e.decodeErr != nil || isPast(e.command.Deadline):
 		return queue.Check
 	case e.retry.failures > 0:
 		return queue.Retry
@@ -223,3 +223,6 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 	d.findReceivers(ctx, entries, slices.ContainsFunc(entries, func(e *entry) bool { return e.position() <= horizon }))
 	return entries, d.loadSagaRows(ctx, entries)
 }
+
+// isPast reports whether a command has a deadline, and that has come.
+func isPast(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
@@ -106,7 +107,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 			return result{}, err
 		}
 		deadline = time.Now().Add(left) // the check may have waited for the database
-		late := c.PastDeadline(time.Now())
+		late := isPast(c.Deadline)
 		if !admitted && !late {
 			return result{}, errWaits
 		}
@@ -132,7 +133,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		}
 		panicked := res.state == bus.OperationFailed && res.code == commands.CodePanic
 		if final && !(panicked && e.fromSaga) { // a saga's command is retried after a panic, so that a rollback saves its instance
-			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by a dispatcher that then crashed
+			if res.state == bus.OperationExpired && !isPast(c.Deadline) { // cancelled by an undo, or by a dispatcher that then crashed
 				res.state, res.code, res.reason, res.expiredEarlier = bus.OperationFailed, commands.CodeExhausted, "the command was cancelled earlier", true
 			}
 			if res.state == bus.OperationFailed {
@@ -152,8 +153,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				return result{}, err
 			}
 		}
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		called := d.bus.RouteInfo(c.Type).Call && sentinel.Marked[*sentinel.Failure](err) // the function may have reached its provider
+		called := inner.Of(d.bus).RouteInfo(c.Type).Call && sentinel.Marked[*sentinel.Failure](err) // the function may have reached its provider
 		if errors.Is(err, eventstore.ErrTagsNotReady) && !late && !(called && e.policy.Attempts > 0) {
 			return result{}, d.waitForTags(e, err)
 		}

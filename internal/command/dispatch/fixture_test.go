@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -105,7 +106,7 @@ func openFixture(ctx context.Context, pool *pgxpool.Pool) (*fixture, error) {
 		return nil, err
 	}
 	f := &fixture{pool: pool, store: store, tills: aggregate.NewRepository(store, tillType)}
-	f.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Idempotent(store))
+	f.bus = buses.New(buses.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Idempotent(store))
 	bus.HandleAggregate(f.bus, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	bus.Handle(f.bus, putType, func(ctx context.Context, c put) (bus.Reply, error) {
 		f.mu.Lock()

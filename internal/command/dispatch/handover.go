@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
@@ -66,8 +67,7 @@ func (d *Dispatcher) handles(commandType string) bool {
 func (d *Dispatcher) handoverFor(e *entry, registered bool) *handover {
 	c, reason := e.command, ""
 	if registered {
-		//lint:ignore SA1019 CheckStored is deprecated only for applications.
-		unknown, err := d.bus.CheckStored(c.Type, c.ContentType, c.Data)
+		unknown, err := inner.Of(d.bus).CheckStored(c.Type, c.ContentType, c.Data)
 		if _, misread := errors.AsType[*stored.MisreadError](err); misread || errors.Is(err, eventstore.ErrNewerVersion) {
 			return d.unreadableHandover(e, err)
 		}

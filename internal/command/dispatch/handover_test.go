@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -13,7 +14,7 @@ import (
 // startWithoutHandlers runs a dispatcher that has no handlers, like an old release. Its lease does not expire during a
 // test.
 func (f *fixture) startWithoutHandlers(wait time.Duration) *Dispatcher {
-	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
+	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), buses.New(buses.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
 	livetest.Check(f.t, err)
 	f.start(d)
 	return d

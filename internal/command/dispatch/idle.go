@@ -17,8 +17,6 @@ import (
 // OnlyStepsWait reports whether there are unfinished commands, and each of them waits under its saga step's Retry and is
 // not due, or is queued behind such a command. With Config.ExactRetryClock, every wait for a retry or for a circuit
 // breaker counts like that of a step.
-//
-// Deprecated: It only connects Daybook's packages. Use App.WaitIdle.
 func (d *Dispatcher) OnlyStepsWait(ctx context.Context) (bool, error) {
 	recalling := d.isRecalling()
 	next, unread, err := d.readNext(ctx)
@@ -41,8 +39,6 @@ func (d *Dispatcher) isRecalling() bool {
 
 // NextRetry returns the type of the command whose wait ends first, and the time at which it does. The time is zero
 // unless Config.ExactRetryClock is set and a command waits. NextRetry exists for package daybooktest.
-//
-// Deprecated: It only connects Daybook's packages. In tests, use App.Advance of package daybooktest.
 func (d *Dispatcher) NextRetry() (commandType string, due time.Time) {
 	if !d.clock.exact {
 		return "", time.Time{}

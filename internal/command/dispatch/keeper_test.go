@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -99,7 +100,7 @@ func TestClaimantRunsALimitedTypeThatTheLeaderLacks(t *testing.T) {
 		}
 		return nil
 	}, bus.WithLimit(&bus.Limit{Concurrency: 1, PerSecond: 20}))
-	old, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
+	old, err := NewDispatcher(f.pool, Local(f.store.Outbox()), buses.New(buses.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
 	livetest.Check(t, err)
 	f.start(old)
 	livetest.Eventually(t, "the old process leads", func() bool { return old.leaseWorker.Status().State == lease.Running })

@@ -9,9 +9,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 )
+
+var aggregates = inner.Of(new(aggregate.Work))
 
 // dispatchWithKey dispatches a command with its idempotency key in the context. The handler's events are therefore
 // stored under the key even if the bus lacks bus.Idempotent.
@@ -20,11 +23,11 @@ import (
 // one. If a handler uses the key set here, the middleware is missing, which is logged and reported by Health.
 func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command, fence keydetail.Fence) (bus.Reply, error) {
 	request := append(append([]byte(c.Type), 0), c.Data...)
-	ctx = aggregate.ContextWithIdempotencyKey(ctx, wire.KeyOf(c), aggregate.InScope(wire.ScopeOf(c)), aggregate.ForRequest(request))
+	ctx = aggregates.ContextWithIdempotencyKey(ctx, wire.KeyOf(c), aggregate.InScope(wire.ScopeOf(c)), aggregate.ForRequest(request))
 	var effect refusals.Effect
 	ctx = keydetail.WithQueued(ctx, keydetail.Queued{Type: c.Type, Identity: d.identityOf(c), Effect: &effect}, fence)
 	reply, err := d.bus.Dispatch(ctx, c)
-	if aggregate.KeyUsed(ctx) && !d.lacksIdempotent.Swap(true) {
+	if aggregates.KeyUsed(ctx) && !d.lacksIdempotent.Swap(true) {
 		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)
 	}
 	return reply, withEffect(reply, err, effect)
@@ -34,11 +37,9 @@ func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command, fence k
 // a saga sends for the same work. The keys are stored, so it must not change.
 func (d *Dispatcher) identityOf(c bus.Command) string {
 	switch {
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	case c.Undoes != uuid.Nil && d.bus.RouteInfo(c.Type).Call:
+	case c.Undoes != uuid.Nil && inner.Of(d.bus).RouteInfo(c.Type).Call:
 		return "undo call " + c.Target
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	case d.bus.RouteInfo(c.Type).Call:
+	case inner.Of(d.bus).RouteInfo(c.Type).Call:
 		return "call " + c.Target
 	case c.Undoes != uuid.Nil && strings.HasPrefix(c.Scope, sagaScope("")):
 		return "undo " + c.Undoes.String() + " " + c.Type

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -103,7 +104,7 @@ func TestUnhandledCommandGetsOnlyItsOwnOutcome(t *testing.T) {
 		}
 		f.send(c.second, bus.WithKey(key), bus.To("a"))
 	}
-	f.bus = bus.New(bus.Config{}, bus.Idempotent(f.store))
+	f.bus = buses.New(buses.Config{}, bus.Idempotent(f.store))
 	f.run(Config{})
 	for key, c := range cases {
 		f.awaitState(keydetail.OperationID("", key), c.want)

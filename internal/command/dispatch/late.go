@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -60,8 +61,7 @@ func (d *Dispatcher) reportUncommitted(finished []*entry) {
 // outage adds no reports beyond those of the handlers that were running, because no command starts during it.
 func (d *Dispatcher) reportLate(late lateReturn) {
 	e, succeeded := late.of, late.result.state == bus.OperationDone
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	harmless := late.result.state == bus.OperationRefused || late.result.handlerSkipped || d.bus.RouteInfo(e.command.Type).Pure
+	harmless := late.result.state == bus.OperationRefused || late.result.handlerSkipped || inner.Of(d.bus).RouteInfo(e.command.Type).Pure
 	if harmless && !late.result.effect.NeedsUndo() || !e.fromSaga && !(succeeded && late.abandoned) {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
 )
 
@@ -19,7 +20,7 @@ const describeEvery = 10 * time.Second
 // joinLimits makes the scheduler one of those that share the limits of ctx.
 func (s *scheduler) joinLimits(ctx context.Context) *limits.Member {
 	return limits.Join(ctx, limits.Config{
-		Routes: s.bus, Table: s.table, DB: s.conns.Leases, Latency: s.latency, Lease: s.cfg.Lease, Logger: s.log, Abandoned: s.abandonedUnder,
+		Routes: inner.Of(s.bus), Table: s.table, DB: s.conns.Leases, Latency: s.latency, Lease: s.cfg.Lease, Logger: s.log, Abandoned: s.abandonedUnder,
 		Wake: func() {
 			s.timer.Reset(0)
 			backoff.Wake(s.claims.wake)
@@ -37,8 +38,7 @@ func (s *scheduler) leaveLimits() {
 // abandonedUnder returns the tenant of each abandoned handler that still runs under a limit.
 func (d *Dispatcher) abandonedUnder(limit *stage.Limit) (tenants []string) {
 	for _, h := range d.calls.Hung() {
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		if e := h.Label.entry; e != nil && d.bus.RouteInfo(h.Label.commandType).Limit == limit {
+		if e := h.Label.entry; e != nil && inner.Of(d.bus).RouteInfo(h.Label.commandType).Limit == limit {
 			tenants = append(tenants, e.tenant)
 		}
 	}

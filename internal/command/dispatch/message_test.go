@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -93,7 +94,7 @@ func TestDecodeCommandRejectsInvalidMessages(t *testing.T) {
 // Different senders never share a scope.
 func TestScopesOfSendersDiffer(t *testing.T) {
 	t.Parallel()
-	b := bus.New(bus.Config{})
+	b := buses.New(buses.Config{})
 	bus.Handle(b, addType, func(context.Context, add) (bus.Reply, error) { return bus.Reply{}, nil })
 	ids := map[uuid.UUID]string{}
 	for _, m := range []eventstore.Metadata{

@@ -83,9 +83,7 @@ func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	return id, err
 }
 
-// Add is [Queue.Enqueue], and also reports whether the command was queued before. It exists for package daybook.
-//
-// Deprecated: It only connects Daybook's packages. Use [Queue.Enqueue].
+// Add is [Queue.Enqueue], and also reports whether the command was queued before.
 func (q *Queue) Add(ctx context.Context, c bus.Command) (id uuid.UUID, repeated bool, err error) {
 	if invalid := keydetail.InvalidOf(&c); invalid != nil {
 		id, err = q.firstOperation(ctx, c, invalid)

@@ -82,8 +82,6 @@ func (q *Queue) awaitOperation(ctx context.Context, db pgsql.DB, c *bus.Command,
 
 // Unfinished reports whether the transaction of ctx sees an operation with that ID whose command has yet to run. It exists
 // for package daybook.
-//
-// Deprecated: It only connects Daybook's packages. Use [Queue.Operation].
 func (q *Queue) Unfinished(ctx context.Context, tx *callertx.Store, id uuid.UUID) (found bool, _ error) {
 	var b pgx.Batch
 	b.Queue(q.unfinishedSQL, id.String()).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })

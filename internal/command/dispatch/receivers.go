@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/fair"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -31,8 +32,7 @@ func (d *Dispatcher) findReceivers(ctx context.Context, entries []*entry, takenO
 	var tasks []crash.ID
 	if takenOver && crash.Watched(d.conns) {
 		for _, e := range entries {
-			//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-			if d.bus.RouteInfo(e.command.Type).Destination != nil {
+			if inner.Of(d.bus).RouteInfo(e.command.Type).Destination != nil {
 				tasks = append(tasks, crash.IDOf(fmt.Append(nil, "receiver ", e.event.ID)))
 			}
 		}
@@ -55,8 +55,7 @@ func (d *Dispatcher) findReceivers(ctx context.Context, entries []*entry, takenO
 // none, and its worker reports the error.
 func (d *Dispatcher) declaredReceiver(e *entry) queue.Receiver {
 	c := e.command
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	to := d.bus.RouteInfo(c.Type).Destination
+	to := inner.Of(d.bus).RouteInfo(c.Type).Destination
 	if to == nil || e.decodeErr != nil {
 		return 0
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -25,7 +26,7 @@ func TestRefusedCommandIsDispatchedOnce(t *testing.T) {
 	f := newFixture(t)
 	var mu sync.Mutex
 	seen := map[uuid.UUID]int{}
-	f.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, func(next bus.Handler) bus.Handler {
+	f.bus = buses.New(buses.Config{Logger: slog.New(slog.DiscardHandler)}, func(next bus.Handler) bus.Handler {
 		return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 			mu.Lock()
 			seen[c.ID]++

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
@@ -80,8 +81,7 @@ func (d *Dispatcher) outlastsOutages(e *entry) bool {
 func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late, restricted bool) verdict {
 	r, now := &e.retry, d.clock.now()
 	// A call whose step limits its attempts may have reached its provider, so each of them counts.
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if tenancy.EndsUnattended(d.conns.Attribute(err)) && !late && (e.policy.Attempts <= 0 || !d.bus.RouteInfo(e.command.Type).Call) {
+	if tenancy.EndsUnattended(d.conns.Attribute(err)) && !late && (e.policy.Attempts <= 0 || !inner.Of(d.bus).RouteInfo(e.command.Type).Call) {
 		r.failures = max(r.failures, 1) // which makes the wait visible to operators
 		r.since = cmp.Or(r.since, now)
 		r.due = now.Add(backoff.Jitter(min(max(now.Sub(r.since)/4, minRetryDelay), maxRetryDelay)))
@@ -97,8 +97,7 @@ func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late, restricte
 	patient := d.outlastsOutages(e) && !late && canHeal(err)
 	// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
 	// a server that is shutting down may still answer the ping. So does that of a call, which stores no refusal.
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	atOnce := attempts == 1 && !consumer.IsOutage(err) && !d.bus.RouteInfo(e.command.Type).Call
+	atOnce := attempts == 1 && !consumer.IsOutage(err) && !inner.Of(d.bus).RouteInfo(e.command.Type).Call
 
 	usedUp := !excused && attempts >= d.cfg.Attempts
 	switch p := e.policy; {

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 )
@@ -29,11 +30,9 @@ func HandleCalls[D flow.Definition](b *bus.Bus, definitions ...D) error {
 		parts, err := flow.PartsOf(d)
 		errs = append(errs, err)
 		for _, call := range parts.Calls {
-			//lint:ignore SA1019 HandleCall is deprecated only for applications.
-			err := b.HandleCall(call.Type, call.Payload, callHandler(call), call.Options.([]bus.TypeOption)...)
+			err := inner.Of(b).HandleCall(call.Type, call.Payload, callHandler(call), call.Options.([]bus.TypeOption)...)
 			if err == nil {
-				//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-				err = adaptReceiver(b.RouteInfo(call.Type).Destination, call)
+				err = adaptReceiver(inner.Of(b).RouteInfo(call.Type).Destination, call)
 			}
 			errs = append(errs, err)
 		}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -33,7 +33,7 @@ func TestCallKeyDependsOnTheFirstEpoch(t *testing.T) {
 	request := flow.CallRequest{Type: "saga.sale.v1.charge", Seed: uuid.UUID{9}, ContentType: eventstore.Msgpack.ContentType(), Data: []byte{0x80}}
 	key := func(epochs ...uuid.UUID) string {
 		rows := &epochRows{}
-		sender := dispatch.ForSagas(bus.New(bus.Config{}), rows)
+		sender := dispatch.ForSagas(buses.New(buses.Config{}), rows)
 		if _, err := sender.Prepare(t.Context(), "", request); !errors.Is(err, eventstore.ErrUnavailable) {
 			t.Errorf("got %v without the epochs, want an outage", err)
 		}

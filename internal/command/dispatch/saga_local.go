@@ -6,14 +6,13 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // Staging returns the means for a saga manager to execute commands in its own transactions, and to receive the results
-// of calls from a dispatcher on the same bus. It exists for package saga.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
+// of calls from a dispatcher on the same bus.
 func (s *SagaSender) Staging() *staging.Executor {
 	var store staging.Store
 	var readBack staging.ReadBack
@@ -22,7 +21,7 @@ func (s *SagaSender) Staging() *staging.Executor {
 		readBack = rows.ReadBack(commands.Topic)
 	}
 	return &staging.Executor{
-		Store: store, Route: s.bus.RouteInfo, ReadBack: readBack,
+		Store: store, Route: inner.Of(s.bus).RouteInfo, ReadBack: readBack,
 		Dispatch: func(ctx context.Context, c staging.Command) {
 			// The saga learns the result from the command's stage. A dispatcher meets any error again, and reports it.
 			_, _ = s.bus.Dispatch(ctx, bus.Command{
@@ -39,8 +38,7 @@ func (s *SagaSender) Staging() *staging.Executor {
 func (d *Dispatcher) assumeSagaRows(entries []*entry) bool {
 	sentAt := make([]time.Time, len(entries))
 	for i, e := range entries {
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		if sent := d.bus.RouteInfo(e.command.Type).Sent; sent != nil {
+		if sent := inner.Of(d.bus).RouteInfo(e.command.Type).Sent; sent != nil {
 			sentAt[i] = sent.Take(e.command.ID)
 		}
 	}
@@ -69,8 +67,7 @@ func (s *scheduler) handResultToSaga(ctx context.Context, e *entry, res result) 
 	if !e.fromSaga || res.state != bus.OperationDone || res.finalized || res.reason != "" || e.retry.failures > 0 {
 		return false
 	}
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	route := s.bus.RouteInfo(e.command.Type).Receiver
+	route := inner.Of(s.bus).RouteInfo(e.command.Type).Receiver
 	if route == nil {
 		return false
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
@@ -21,15 +23,13 @@ func TestOnlyTheFirstCopyOfAFreshCallNeedsNoSagaRow(t *testing.T) {
 	type state struct{ Order string }
 	chain, err := stored.NewChain(reflect.TypeFor[state](), eventstore.Msgpack, nil)
 	livetest.Check(t, err)
-	d := &Dispatcher{bus: bus.New(bus.Config{})}
-	//lint:ignore SA1019 HandleCall is deprecated only for applications.
-	livetest.Check(t, d.bus.HandleCall(call, chain, func(context.Context, *bus.Command) (bus.Reply, error) { return bus.Reply{}, nil }))
+	d := &Dispatcher{bus: buses.New(buses.Config{})}
+	livetest.Check(t, inner.Of(d.bus).HandleCall(call, chain, func(context.Context, *bus.Command) (bus.Reply, error) { return bus.Reply{}, nil }))
 	now := time.Now()
 	future := now.Add(time.Hour) // stays fresh on a slow machine
 	s := &scheduler{Dispatcher: d, leading: &leader{tookOver: now.Add(-time.Hour)}}
 	d.scheduler.Store(s)
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	calls := d.bus.RouteInfo(call).Sent
+	calls := inner.Of(d.bus).RouteInfo(call).Sent
 	unknown := func() *entry { return &entry{fromSaga: true, command: bus.Command{ID: uuid.New(), Type: call}} }
 	sent := func(at time.Time) *entry {
 		e := unknown()

@@ -1,12 +1,11 @@
 package dispatch
 
-//lint:file-ignore SA1019 This file connects Daybook's packages, through names that are deprecated for applications.
-
 import (
 	"reflect"
 	"strings"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
@@ -14,11 +13,9 @@ var _ flow.ResultChecker = (*SagaSender)(nil)
 
 // ResultOf returns the type of the result that the commands of a Go type declare, or nil. saga.NewManager calls it for
 // every step that folds the result of its command.
-//
-// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (s *SagaSender) ResultOf(payload reflect.Type) reflect.Type {
-	for name, chain := range s.bus.StoredTypes() {
-		if info := s.bus.RouteInfo(name); !info.Call && chain.GoType() == payload {
+	for name, chain := range inner.Of(s.bus).StoredTypes() {
+		if info := inner.Of(s.bus).RouteInfo(name); !info.Call && chain.GoType() == payload {
 			return info.Result
 		}
 	}
@@ -28,7 +25,7 @@ func (s *SagaSender) ResultOf(payload reflect.Type) reflect.Type {
 // encodeForSaga encodes the declared result of a saga's command like that of a call, because JSON could lose a part of it.
 // It returns any other result unchanged.
 func (d *Dispatcher) encodeForSaga(c bus.Command, result any) any {
-	if result == nil || reflect.TypeOf(result) != d.bus.RouteInfo(c.Type).Result {
+	if result == nil || reflect.TypeOf(result) != inner.Of(d.bus).RouteInfo(c.Type).Result {
 		return result
 	}
 	if saga, ok := strings.CutPrefix(c.Scope, sagaScope("")); !ok || c.ReplyTo != sagaReplies(saga) {

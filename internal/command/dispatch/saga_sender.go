@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/refusals"
@@ -91,20 +92,18 @@ func (s *SagaSender) Prepare(ctx context.Context, to string, payload any) (_ flo
 	if err := checkStorable(c); err != nil {
 		return flow.Command{}, fmt.Errorf("commands: prepare %q: %w", c.Type, err)
 	}
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	callsOut := !s.bus.RouteInfo(c.Type).Pure
+	callsOut := !inner.Of(s.bus).RouteInfo(c.Type).Pure
 	return flow.Command{Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data, Payload: payload, CallsOut: callsOut}, nil
 }
 
 // Knows returns nil if the bus has a handler for the payload type, and a [*bus.UnknownCommandError] otherwise.
 // saga.NewManager calls it for every command type that its definitions declare.
-func (s *SagaSender) Knows(payload reflect.Type) error { return s.bus.Knows(payload) }
+func (s *SagaSender) Knows(payload reflect.Type) error { return inner.Of(s.bus).Knows(payload) }
 
 // Undeclared returns the wire names of the types that have a handler of their own and lack [bus.CallsOut], by Go type.
 // saga.NewManager refuses the definitions that can send one.
 func (s *SagaSender) Undeclared() map[reflect.Type]string {
-	//lint:ignore SA1019 Undeclared is deprecated only for applications.
-	return s.bus.Undeclared()
+	return inner.Of(s.bus).Undeclared()
 }
 
 // checkStorable returns the error that the outbox would return for c, without writing anything. The outbox validates a
@@ -114,8 +113,7 @@ func checkStorable(c bus.Command) error {
 		ID: c.ID, Type: c.Type, ContentType: c.ContentType, Data: c.Data,
 	})
 	w.PartitionKey = c.Target
-	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
-	_, _, err := eventstore.PreparePersonal(context.Background(), []eventstore.Write{w}, personal.Protected{})
+	_, _, err := eventstore.Prepare(context.Background(), []eventstore.Write{w})
 	var invalid *eventstore.InvalidError
 	if !errors.As(err, &invalid) {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
@@ -68,8 +69,7 @@ func (d *Dispatcher) querySagaRows(ctx context.Context, ids, undone []string) (m
 			if err := rows.Scan(&c.ID, &s.closed, &s.state, &s.code, &s.reason, &s.done, &s.resent, &saga, &c.Type, &c.Target, &c.ContentType, &c.Data); err != nil {
 				return err
 			}
-			//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-			if s.state == bus.OperationDone && d.bus.RouteInfo(c.Type).Call {
+			if s.state == bus.OperationDone && inner.Of(d.bus).RouteInfo(c.Type).Call {
 				s.closed = false // repeat the success, because no operation may have recorded it
 			}
 			c.Scope, found[c.ID] = sagaScope(saga), &s

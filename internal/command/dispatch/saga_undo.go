@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -24,8 +25,7 @@ const (
 // awaitLateResult holds back the undo of a call whose result is on its way to the saga, and then reads the undo's row
 // again. On receiving the result, the saga closes this undo and sends one that has it.
 func (d *Dispatcher) awaitLateResult(ctx context.Context, e *entry) error {
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if e.undoneRow == nil || e.undoneRow.state == bus.OperationDone || !d.bus.RouteInfo(e.undoneRow.command.Type).Call {
+	if e.undoneRow == nil || e.undoneRow.state == bus.OperationDone || !inner.Of(d.bus).RouteInfo(e.undoneRow.command.Type).Call {
 		return nil
 	}
 	for {
@@ -50,8 +50,7 @@ SELECT (SELECT o.state = 'done' AND o.content_type <> '' AND o.finished_at > clo
 
 // onlyAppends reports whether the outcome under the key of c shows all that c has done.
 func (d *Dispatcher) onlyAppends(c bus.Command) bool {
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	info := d.bus.RouteInfo(c.Type)
+	info := inner.Of(d.bus).RouteInfo(c.Type)
 	return info.Pure && !info.WithoutKey
 }
 

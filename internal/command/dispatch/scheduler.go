@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/fair"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
@@ -93,8 +94,7 @@ func (d *Dispatcher) newScheduler(ctx context.Context) (s *scheduler, stop conte
 
 // callsOut reports whether the handler of a type may wait for an outside party.
 func (d *Dispatcher) callsOut(commandType string) bool {
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	return d.handles(commandType) && !d.bus.RouteInfo(commandType).Pure
+	return d.handles(commandType) && !inner.Of(d.bus).RouteInfo(commandType).Pure
 }
 
 // The methods below need mu, except for review.

@@ -3,7 +3,6 @@ package dispatch
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -15,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/command/tokens"
@@ -41,7 +41,7 @@ func (d *Dispatcher) finalize(ctx context.Context, c bus.Command, res result) (r
 	found := s.result
 	res.finalized = true
 	switch {
-	case s.ok && found.state == bus.OperationExpired && res.code != commands.CodePanic && c.PastDeadline(time.Now()):
+	case s.ok && found.state == bus.OperationExpired && res.code != commands.CodePanic && isPast(c.Deadline):
 		return found, nil // the command's own deadline passed before it took effect
 	case s.ok && (found.state == bus.OperationDone || found.stored && found.state == bus.OperationRefused):
 		return found, nil
@@ -78,8 +78,7 @@ func (d *Dispatcher) finalizeAttempts(ctx context.Context, e *entry, res result,
 
 // hasOwnHandler reports whether c has a handler in this process that is neither a decision nor a call.
 func (d *Dispatcher) hasOwnHandler(c bus.Command) bool {
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	info := d.bus.RouteInfo(c.Type)
+	info := inner.Of(d.bus).RouteInfo(c.Type)
 	return !info.Pure && !info.Call && d.handles(c.Type)
 }
 
@@ -155,7 +154,7 @@ func (d *Dispatcher) settleByKey(ctx context.Context, c bus.Command, res result)
 	ctx, cancel := d.latency.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	end := func(ctx context.Context, c bus.Command, _ keydetail.Fence) (bus.Reply, error) {
-		return d.bus.End(ctx, c)
+		return inner.Of(d.bus).End(ctx, c)
 	}
 	reply, err := d.callBus(ctx, c, nil, d.latency.Extend(settleTimeout), end)
 	expired := errors.Is(err, bus.ErrExpired)
@@ -207,8 +206,7 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 		refused := &aggregate.RefusedError{Code: code, Text: reason}
 		res := result{state: bus.OperationRefused, code: code, reason: refused.Error(), stored: true}
 		// The run that stored the refusal has left no word of its effects. That of an aggregate's command names one stream.
-		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		if d.hasOwnHandler(c) || stream == "" && !d.bus.RouteInfo(c.Type).Pure {
+		if d.hasOwnHandler(c) || stream == "" && !inner.Of(d.bus).RouteInfo(c.Type).Pure {
 			res.effect = refusals.Possible
 		}
 		return res, true, nil

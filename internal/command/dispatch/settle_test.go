@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -27,15 +28,15 @@ func (invalidAdd) Validate() error { return errStrict }
 
 // incapableBuses returns buses that cannot execute till.add, by the code that each produces.
 func (f *sagaFixture) incapableBuses() map[string]*bus.Bus {
-	quiet := bus.Config{Logger: slog.New(slog.DiscardHandler)}
-	strict := bus.New(quiet, bus.Validate(), bus.Idempotent(f.store))
+	quiet := buses.Config{Logger: slog.New(slog.DiscardHandler)}
+	strict := buses.New(quiet, bus.Validate(), bus.Idempotent(f.store))
 	bus.Handle(strict, bus.TypeOf[invalidAdd](addType.Name()), func(context.Context, invalidAdd) (bus.Reply, error) {
 		f.t.Error("the handler ran for an invalid command")
 		return bus.Reply{}, nil
 	})
-	forbidding := bus.New(quiet, bus.Authorize(func(context.Context, *bus.Command) error { return errStrict }), bus.Idempotent(f.store))
+	forbidding := buses.New(quiet, bus.Authorize(func(context.Context, *bus.Command) error { return errStrict }), bus.Idempotent(f.store))
 	bus.HandleAggregate(forbidding, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
-	return map[string]*bus.Bus{commands.CodeUnknownType: bus.New(quiet, bus.Idempotent(f.store)), commands.CodeInvalid: strict, commands.CodeForbidden: forbidding}
+	return map[string]*bus.Bus{commands.CodeUnknownType: buses.New(quiet, bus.Idempotent(f.store)), commands.CodeInvalid: strict, commands.CodeForbidden: forbidding}
 }
 
 func toBusCommand(c flow.Command) bus.Command {
@@ -159,7 +160,7 @@ func TestUndoFailsIfUnknownTypeCannotBeSettled(t *testing.T) {
 	t.Parallel()
 	f := newSagaFixture(t)
 	store := &failingStore{Store: f.store, err: errors.New("the disk is full")}
-	f.bus = bus.New(bus.Config{}, bus.Idempotent(store))
+	f.bus = buses.New(buses.Config{}, bus.Idempotent(store))
 	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return f.handle(ctx, c) })
 	f.run(Config{Attempts: 2})
 	do := f.newCommand(add{"a", 1})

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -251,7 +252,7 @@ func TestUndoFailsIfCommandCannotBeSettled(t *testing.T) {
 	f := newSagaFixture(t)
 	broken := errors.New("the disk is full")
 	store := &failingStore{Store: f.store, err: broken}
-	f.bus = bus.New(bus.Config{}, bus.Idempotent(store))
+	f.bus = buses.New(buses.Config{}, bus.Idempotent(store))
 	bus.HandleAggregate(f.bus, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return f.handle(ctx, c) })
 	f.run(Config{Attempts: 2})

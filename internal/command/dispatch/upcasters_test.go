@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -26,7 +27,7 @@ type (
 
 // echoBus handles a refund by returning it as the result, or by failing with err.
 func echoBus[C any](err error, steps ...eventstore.TypeOption) *bus.Bus {
-	b := bus.New(bus.Config{})
+	b := buses.New(buses.Config{})
 	bus.Handle(b, bus.TypeOf[C]("refund", bus.Upcasters(steps...)), func(_ context.Context, c C) (bus.Reply, error) {
 		return bus.Reply{Result: c}, err
 	})
@@ -96,17 +97,14 @@ func TestCommandWithARemovedFieldRunsAtOnce(t *testing.T) {
 	}
 }
 
-func TestJSONSendersMayAddAndOmitFieldsUnlessStrict(t *testing.T) {
-	for _, strict := range []bool{false, true} {
-		b, got := bus.New(bus.Config{StrictFields: strict}), 0
-		bus.Handle(b, bus.TypeOf[refundWithFee]("refund", bus.EncodedAs(eventstore.JSON)), func(_ context.Context, c refundWithFee) (bus.Reply, error) {
-			got = c.Amount
-			return bus.Reply{}, nil
-		})
-		_, err := b.Dispatch(t.Context(), bus.Command{Type: "refund", Data: []byte(`{"Amount":500,"Trace":7}`)})
-		if (err != nil) != strict || (got == 500) == strict {
-			t.Errorf("strict %v: refunded %d: %v", strict, got, err)
-		}
+func TestJSONCommandWithAnUnknownAndAnAbsentFieldIsRefused(t *testing.T) {
+	b, got := buses.New(buses.Config{}), 0
+	bus.Handle(b, bus.TypeOf[refundWithFee]("refund", bus.EncodedAs(eventstore.JSON)), func(_ context.Context, c refundWithFee) (bus.Reply, error) {
+		got = c.Amount
+		return bus.Reply{}, nil
+	})
+	if _, err := b.Dispatch(t.Context(), bus.Command{Type: "refund", Data: []byte(`{"Amount":500,"Trace":7}`)}); err == nil || got != 0 {
+		t.Errorf("refunded %d: %v", got, err)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -91,8 +92,7 @@ func TestUndoEndsTheWaitOfItsCall(t *testing.T) {
 	var charges atomic.Int64
 	chain, err := upcast.NewChain(reflect.TypeFor[charge](), eventstore.Msgpack, nil)
 	livetest.Check(t, err)
-	//lint:ignore SA1019 HandleCall is deprecated only for applications.
-	livetest.Check(t, f.bus.HandleCall("call", chain, func(context.Context, *bus.Command) (bus.Reply, error) {
+	livetest.Check(t, inner.Of(f.bus).HandleCall("call", chain, func(context.Context, *bus.Command) (bus.Reply, error) {
 		if !up.Load() {
 			return bus.Reply{}, bus.RetryAfter(time.Hour, errDown)
 		}

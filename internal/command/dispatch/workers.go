@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/fair"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -107,8 +108,7 @@ func (s *scheduler) finish(e *entry, res result, recorded bool) {
 	e.budget = e.budget.after(res, time.Since(e.chain.since))
 	// A result that is not stored could change in a rerun, so its key waits for the commit. So does that of a call that its
 	// saga lacks, because an undo looks for it in the operation.
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if res.stored && (recorded || !e.fromSaga || res.contentType == "" || !s.bus.RouteInfo(e.command.Type).Call) {
+	if res.stored && (recorded || !e.fromSaga || res.contentType == "" || !inner.Of(s.bus).RouteInfo(e.command.Type).Call) {
 		s.advance(e)
 	}
 	if recorded && res.stored && !e.claimed() && !e.toClaim {

@@ -41,8 +41,6 @@ func NewDirect(rows Rows, cfg SubscriptionConfig) (*Direct, error) {
 }
 
 // Carries describes the messages that the source delivers. See [Subscription.Carries].
-//
-// Deprecated: It only connects Daybook's packages. Pass the Direct to a runner.
 func (d *Direct) Carries() string { return d.sub.Carries() }
 
 // StartsAt returns [SubscriptionConfig.StartAt].
@@ -52,8 +50,6 @@ func (d *Direct) StartsAt() outbox.Start { return d.sub.StartsAt() }
 func (d *Direct) Schema() string { return d.sub.Schema() }
 
 // CatchesUpFrom returns [SubscriptionConfig.CatchUp]. Runners call it.
-//
-// Deprecated: It only connects Daybook's packages. Pass the Direct to a runner.
 func (d *Direct) CatchesUpFrom() consumer.Source { return d.sub.CatchesUpFrom() }
 
 // ReadPage reads a page of the topic. See [Subscription.ReadPage].
@@ -72,8 +68,6 @@ func (d *Direct) Wait(ctx context.Context, after eventstore.Position) error {
 }
 
 // Begin registers a consumer and returns its start position. See [Subscription.Begin].
-//
-// Deprecated: It only connects Daybook's packages. Pass the Direct to a runner.
 func (d *Direct) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
 	d.reader.Store(&ref.Name)
 	return d.sub.Begin(ctx, db, ref)

@@ -135,8 +135,6 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 
 // Carries describes the messages that the subscription delivers, as "topic NAME". It returns "" if the topic carries
 // the whole log. Runners call it.
-//
-// Deprecated: It only connects Daybook's packages. Pass the subscription to a runner.
 func (s *Subscription) Carries() string {
 	if s.cfg.CatchUp != nil {
 		return ""
@@ -145,8 +143,6 @@ func (s *Subscription) Carries() string {
 }
 
 // CatchesUpFrom returns [SubscriptionConfig.CatchUp]. Runners call it.
-//
-// Deprecated: It only connects Daybook's packages. Pass the subscription to a runner.
 func (s *Subscription) CatchesUpFrom() consumer.Source { return s.cfg.CatchUp }
 
 // StartsAt returns [SubscriptionConfig.StartAt].
@@ -198,8 +194,6 @@ func (s *Subscription) Health(context.Context) eventstore.Health {
 }
 
 // Report returns the subscription's entry in the report of its process. Runners call it.
-//
-// Deprecated: It only connects Daybook's packages. Use [Subscription.Health] or [Subscription.Stats].
 func (s *Subscription) Report() report.Worker {
 	return s.failures.Fill(report.Worker{Kind: report.Subscription, Name: s.cfg.Topic, State: s.Health(context.Background()).State})
 }
@@ -224,8 +218,6 @@ func (s *Subscription) setState(ready bool, state, reason string) {
 
 // Begin registers a consumer, so that cleanup retains its messages, and returns the position at which it starts if it
 // is new. Runners call it.
-//
-// Deprecated: It only connects Daybook's packages. Pass the subscription to a runner.
 func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
 	var head eventstore.Position
 	if s.cfg.StartAt == outbox.AtHead && !consumer.StartOf(ctx).Fixed {
@@ -268,8 +260,6 @@ SELECT CASE WHEN $3::int < 0 OR (SELECT g.furthest FROM (`+registry.SummarySQL("
 }
 
 // Follow returns a feed of the topic for one consumer. Runners call it.
-//
-// Deprecated: It only connects Daybook's packages. Pass the subscription to a runner.
 func (s *Subscription) Follow(ctx context.Context, f consumer.Follower) (consumer.Feed, error) {
 	return s.follow(ctx, f), nil
 }

@@ -168,8 +168,7 @@ func (m Message) complete(ctx context.Context) (eventstore.EventData, error) {
 		ID: m.ID, Type: m.Type, SchemaVersion: m.SchemaVersion, ContentType: m.ContentType, Data: m.Data, Metadata: m.Metadata, Flags: m.Flags,
 	})
 	w.PartitionKey = m.Key
-	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
-	prepared, _, err := eventstore.PreparePersonal(ctx, []eventstore.Write{w}, personal.Protected{})
+	prepared, _, err := eventstore.Prepare(ctx, []eventstore.Write{w})
 	if err != nil {
 		return eventstore.EventData{}, err
 	}

@@ -270,6 +270,9 @@ func (e *event) validate(exported bool) (data []byte, _ error) {
 		if exported {
 			write.Events[0].Flags = eventstore.FlagMoved
 		}
+		if personal.IsMarked(data) {
+			return nil, invalid("data", e.Type, "has personal fields that are not encrypted", "export the events with `daybook export`, or use App.Import")
+		}
 		_, _, err = eventstore.Prepare(context.Background(), []eventstore.Write{write})
 	}
 	if cause, ok := errors.AsType[*eventstore.InvalidError](err); ok {

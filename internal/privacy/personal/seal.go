@@ -26,10 +26,6 @@ type Payload struct {
 	Refusal *error
 }
 
-// Protected is the argument by which a store declares that it seals marked payloads, or holds them only in memory.
-// Its unexported field keeps other modules from writing a value of it.
-type Protected struct{ _ struct{} }
-
 // Seal encrypts envelopes. A sealed one is encrypted again for its new owner and tenant.
 func (k Keys) Seal(ctx context.Context, payloads []Payload) error {
 	stored := make([][]string, len(payloads))

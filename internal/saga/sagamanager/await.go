@@ -22,8 +22,6 @@ const (
 )
 
 // AwaitEnd implements daybook.AwaitSaga.
-//
-// Deprecated: It only connects Daybook's packages. Use daybook.AwaitSaga.
 func AwaitEnd[S any](ctx context.Context, m *Manager, start flow.Started) (saga.End[S], error) {
 	s, err := m.sagaNamed(start.Saga)
 	if err != nil {

@@ -15,8 +15,6 @@ import (
 )
 
 // ReadProgress implements daybook.ReadSaga. It reads the latest run of ref, whose key is in its stored form.
-//
-// Deprecated: It only connects Daybook's packages. Use daybook.ReadSaga.
 func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (saga.Progress[S], error) {
 	s, err := m.sagaNamed(ref.Saga)
 	if err != nil {

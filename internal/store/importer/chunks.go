@@ -106,8 +106,7 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool, origin eventlo
 	}
 	write := eventstore.Write{Stream: e.Stream, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}}
 	// The background context keeps the metadata of the importing call out of the event.
-	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
-	writes, _, err := eventstore.PreparePersonal(context.Background(), []eventstore.Write{write}, personal.Protected{})
+	writes, _, err := eventstore.Prepare(context.Background(), []eventstore.Write{write})
 	if cause, ok := errors.AsType[*eventstore.InvalidError](err); ok {
 		return cause // drop the wrapping, which would name the event's index in the write
 	} else if err != nil {

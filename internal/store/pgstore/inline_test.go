@@ -62,7 +62,6 @@ func (b booked) write(t *testing.T) eventstore.Write {
 
 func openInline(t *testing.T, pool *pgxpool.Pool, projections ...projection.Definition) *gatedStore {
 	livetest.Check(t, projection.Install(t.Context(), pool, projections...))
-	//lint:ignore SA1019 ForStore is deprecated only for applications.
 	return openGated(t, pool, pgstore.Config{MaxConns: 2, Inline: projection.ForStore(projections...)})
 }
 

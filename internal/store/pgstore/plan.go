@@ -65,8 +65,7 @@ type writeState struct {
 }
 
 func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write) (*plan, error) {
-	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
-	prepared, ownIDs, err := eventstore.PreparePersonal(ctx, writes, personal.Protected{})
+	prepared, ownIDs, err := eventstore.Prepare(ctx, writes)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
@@ -37,6 +38,9 @@ type App struct {
 	// for that checker, and works after the App has stopped.
 	CheckReplays func(*replaycheck.Checker) (replay func(context.Context) error)
 }
+
+// Of returns the description of a daybook.App.
+func Of(app inner.Owner[func() App]) App { return (*inner.Of(app))() }
 
 // Due is work that waits for the clock. The zero value means that there is none.
 type Due struct {

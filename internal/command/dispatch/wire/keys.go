@@ -11,8 +11,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
+
+var aggregates = inner.Of(new(aggregate.Work))
 
 // KeyOf returns the idempotency key of c, which is its ID unless the sender set one.
 func KeyOf(c bus.Command) string {
@@ -25,7 +28,7 @@ func KeyOf(c bus.Command) string {
 // ScopeOf returns the command's scope. Like the bus, it derives an empty scope from the metadata.
 func ScopeOf(c bus.Command) string {
 	if c.Scope == "" {
-		return aggregate.ScopeOf(c.Metadata)
+		return aggregates.ScopeOf(c.Metadata)
 	}
 	return c.Scope
 }
