@@ -12,9 +12,9 @@ import (
 	"github.com/daybook-go/daybook/internal/app/edits"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
-	"github.com/daybook-go/daybook/projection"
 )
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, mirrors,
@@ -91,11 +91,11 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := tags.CatchUpKeys(ctx); err != nil {
 		return fmt.Errorf("daybook: migrate: %w", err)
 	}
-	if err := projection.Install(ctx, pool, a.wiring.Projections()...); err != nil {
+	if err := projector.Install(ctx, pool, a.wiring.Projections()...); err != nil {
 		return err
 	}
 	for _, m := range a.wiring.Mirrors {
-		if err := m.Install(ctx, pool); err != nil {
+		if err := projector.InstallMirror(ctx, pool, m); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -158,8 +159,8 @@ func TestProjectionOfATopicResumesFromItsCheckpoint(t *testing.T) {
 	subscription := outbox.SubscriptionConfig{Topic: "placed", Group: "reports"}
 	topic, err := delivery.NewSubscription(store.Outbox(), broker, delivery.SubscriptionConfig{SubscriptionConfig: subscription})
 	livetest.Check(t, err)
-	livetest.Check(t, projection.Install(t.Context(), pool, counter))
-	runner, err := projection.NewRunner(pool, topic, projection.Config{}, counter)
+	livetest.Check(t, projector.Install(t.Context(), pool, counter))
+	runner, err := projector.NewRunner(pool, topic, projection.Config{}, counter)
 	livetest.Check(t, err)
 	livetest.Check(t, runner.CatchUp(t.Context(), token))
 	apptest.PlaceOrder(t, api, "2")

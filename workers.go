@@ -17,11 +17,12 @@ import (
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/outbox/commands"
-	"github.com/daybook-go/daybook/projection"
 )
 
 type component interface {
@@ -42,7 +43,7 @@ type workers struct {
 
 // sources create a reader of the log or the outbox for each component.
 type sources struct {
-	log    func() projection.Source
+	log    func() consumer.Source
 	outbox func() delivery.Rows
 }
 
@@ -66,7 +67,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	}
 
 	// subscribe returns nil if the subscription is invalid. catchUp is nil unless the topic carries the whole log.
-	subscribe := func(s *wiring.Subscription, catchUp projection.Source) *delivery.Subscription {
+	subscribe := func(s *wiring.Subscription, catchUp consumer.Source) *delivery.Subscription {
 		config := delivery.SubscriptionConfig{SubscriptionConfig: s.Config, CatchUp: catchUp}
 		topic, err := delivery.NewSubscription(from.outbox(), s.Broker, config)
 		errs = append(errs, err)
@@ -76,7 +77,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	events, queued := from.log, dispatch.Local(from.outbox())
 	if s := w.EventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
 		if topic := subscribe(s, from.log()); topic != nil {
-			events = func() projection.Source { return topic }
+			events = func() consumer.Source { return topic }
 		}
 	}
 	relay := delivery.Config{Config: cfg.Relay, LocalTopics: []string{replyTopics}, CleanEvery: inner.Of(&cfg).RelayCleanEvery}
@@ -114,11 +115,13 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	}
 	for _, r := range w.Runners() {
 		config, source := *cmp.Or(r.Settings, &cfg.Projections), events()
-		config.Inline, config.Mirrors = r.Inline, r.Mirrors
 		if topic := ownTopics[r.Topic]; topic != nil {
 			source = topic
 		}
-		runner, err := projection.NewRunner(a.pool, source, config, r.Async...)
+		runner, err := projector.NewRunner(a.pool, source, config, slices.Concat(r.Async, r.Inline)...)
+		if err == nil {
+			err = runner.Mirror(r.Mirrors...)
+		}
 		add(Projections, runner, err)
 	}
 	if len(w.Brokers.Brokers) > 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/bench/statements"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -80,7 +81,7 @@ func withViews(ctx context.Context, e *env, matching, idle int, tracer pgx.Query
 	}
 	defer pool.Close()
 	views, names := fanoutViews(matching, idle)
-	if err := projection.Install(ctx, pool, views...); err != nil {
+	if err := projector.Install(ctx, pool, views...); err != nil {
 		return err
 	}
 	cfg := pool.Config()
@@ -95,7 +96,7 @@ func withViews(ctx context.Context, e *env, matching, idle int, tracer pgx.Query
 		return err
 	}
 	defer store.Close()
-	runner, err := projection.NewRunner(traced, store.Log(), projection.Config{}, views...)
+	runner, err := projector.NewRunner(traced, store.Log(), projection.Config{}, views...)
 	if err != nil {
 		return err
 	}

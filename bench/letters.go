@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -27,17 +28,17 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 	defer store.Close()
 	without, with := totals, totals
 	without.Name, with.Name = "without_letters", "with_letters"
-	if err := projection.Install(ctx, e.pool, without, with); err != nil {
+	if err := projector.Install(ctx, e.pool, without, with); err != nil {
 		return nil, err
 	}
 	if _, err := e.pool.Exec(ctx, parkSQL, parkedKeys, with.Name); err != nil {
 		return nil, fmt.Errorf("park partition keys: %w", err)
 	}
-	runners, spans := make([]*projection.Runner, 2), make([]*span, 2)
+	runners, spans := make([]projector.Runner, 2), make([]*span, 2)
 	for i, view := range []projection.Definition{without, with} {
 		spans[i] = &span{}
 		cfg := projection.Config{MaxParked: parkedKeys + 1, Observer: spans[i]}
-		if runners[i], err = projection.NewRunner(e.pool, store.Log(), cfg, view); err != nil {
+		if runners[i], err = projector.NewRunner(e.pool, store.Log(), cfg, view); err != nil {
 			return nil, err
 		}
 	}

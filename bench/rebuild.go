@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -140,12 +141,12 @@ func (r rebuilds) handler(name string, keys int) projection.Definition {
 
 // timeBuild installs p, replays the first events of the log and switches to it.
 func timeBuild(ctx context.Context, e *env, store *pgstore.Store, p projection.Definition, events int) (time.Duration, error) {
-	runner, err := projection.NewRunner(e.pool, store.Log(), projection.Config{}, p)
+	runner, err := projector.NewRunner(e.pool, store.Log(), projection.Config{}, p)
 	if err != nil {
 		return 0, err
 	}
 	start := time.Now()
-	if err := projection.Install(ctx, e.pool, p); err != nil {
+	if err := projector.Install(ctx, e.pool, p); err != nil {
 		return 0, err
 	}
 	if err := runner.CatchUp(ctx, eventstore.MakeToken(store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(events))})); err != nil {

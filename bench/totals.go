@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -27,10 +28,10 @@ var (
 
 // followTotals keeps the read model up to date until stop is called.
 func followTotals(ctx context.Context, e *env, store *pgstore.Store) (stop func() error, err error) {
-	if err := projection.Install(ctx, e.pool, totals); err != nil {
+	if err := projector.Install(ctx, e.pool, totals); err != nil {
 		return nil, err
 	}
-	runner, err := projection.NewRunner(e.pool, store.Log(), projection.Config{}, totals)
+	runner, err := projector.NewRunner(e.pool, store.Log(), projection.Config{}, totals)
 	if err != nil {
 		return nil, err
 	}

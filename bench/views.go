@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -105,10 +106,10 @@ func largeEventHeaps(ctx context.Context, e *env, store *pgstore.Store) (heaps [
 func buildView[S any](
 	ctx context.Context, e *env, store *pgstore.Store, view projection.View[string, S], end eventstore.Token, expression string, want int,
 ) (time.Duration, error) {
-	if err := projection.Install(ctx, e.pool, view); err != nil {
+	if err := projector.Install(ctx, e.pool, view); err != nil {
 		return 0, err
 	}
-	runner, err := projection.NewRunner(e.pool, store.Log(), projection.Config{}, view)
+	runner, err := projector.NewRunner(e.pool, store.Log(), projection.Config{}, view)
 	if err != nil {
 		return 0, err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -98,8 +99,8 @@ func TestProgressBarIncludesEventsThatAreHeldInMemory(t *testing.T) {
 			}
 			return n + 1
 		})}}
-	livetest.Check(t, projection.Install(t.Context(), d.pool, view))
-	runner, err := projection.NewRunner(d.pool, livetest.Store(t, d.pool, pgstore.Config{}).Log(), projection.Config{BatchSize: 10, Timeout: time.Hour}, view)
+	livetest.Check(t, projector.Install(t.Context(), d.pool, view))
+	runner, err := projector.NewRunner(d.pool, livetest.Store(t, d.pool, pgstore.Config{}).Log(), projection.Config{BatchSize: 10, Timeout: time.Hour}, view)
 	livetest.Check(t, err)
 	livetest.Start(t, runner.Run)
 	for _, page := range []string{"projections", parcelsPage} {

@@ -19,7 +19,7 @@ import (
 )
 
 // CatchUp applies the log up to the last event of token, but no further, and returns. Use it in programs that build a
-// read model and exit, and in tests that inspect a read model at a known point. Services call [Runner.Run] instead.
+// read model and exit, and in tests that inspect a read model at a known point. Services call [runner.Run] instead.
 // Events that were applied earlier stay applied, and the zero token returns immediately. If another process runs a
 // projection, CatchUp waits for that process.
 //
@@ -29,10 +29,10 @@ import (
 // CatchUp also finishes a rebuild of the active version, or of one of its streams or tenants, and fails if that rebuild
 // is blocked. It does not wait for a paused one.
 //
-// CatchUp returns the errors of [Runner.Run] and [Waiter.WaitFor]. It waits for the retries of a failed event, and
+// CatchUp returns the errors of [runner.Run] and [Waiter.WaitFor]. It waits for the retries of a failed event, and
 // returns a [*ParkedError] if the event is parked. Partition keys that do not affect the token may remain blocked, and
 // are left to the next runner.
-func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
+func (r *runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 	if token.IsZero() {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 	return waitErr
 }
 
-// catchUpBound says where the source ends for the workers of [Runner.CatchUp].
+// catchUpBound says where the source ends for the workers of [runner.CatchUp].
 type catchUpBound struct {
 	until eventstore.Position
 	// active has the highest checkpoint of each projection's active version. A shadow must reach it, even beyond until.
@@ -76,7 +76,7 @@ type catchUpBound struct {
 }
 
 // limit returns the part of source that the workers of b may read. A nil bound allows all of it.
-func (c *catchUpBound) limit(source Source, b versions.Build) Source {
+func (c *catchUpBound) limit(source consumer.Source, b versions.Build) consumer.Source {
 	switch {
 	case c == nil:
 		return source
@@ -89,12 +89,12 @@ func (c *catchUpBound) limit(source Source, b versions.Build) Source {
 }
 
 // upTo returns a runner whose source ends at until. Of the inline views, it has only those that are being rebuilt.
-func (r *Runner) upTo(ctx context.Context, until eventstore.Position) (*Runner, error) {
+func (r *runner) upTo(ctx context.Context, until eventstore.Position) (*runner, error) {
 	bound := &catchUpBound{until: until, active: map[string]*atomic.Int64{}}
 	for _, ref := range r.refs() {
 		bound.active[ref.Name] = new(atomic.Int64)
 	}
-	bounded := &Runner{pool: r.pool, source: r.source, cfg: r.cfg, defined: r.defined, bound: bound}
+	bounded := &runner{pool: r.pool, source: r.source, cfg: r.cfg, defined: r.defined, bound: bound}
 	if len(r.inline) == 0 {
 		return bounded, nil
 	}
@@ -108,7 +108,7 @@ func (r *Runner) upTo(ctx context.Context, until eventstore.Position) (*Runner, 
 }
 
 // endAt waits for the other segments, for any due switch and for rebuilds, and makes the result readable.
-func (r *Runner) endAt(ctx context.Context, until eventstore.Position) error {
+func (r *runner) endAt(ctx context.Context, until eventstore.Position) error {
 	asker := demand.Asker{DB: r.pool, Schema: r.refs()[0].Store}
 	for delay := (backoff.Exponential{Min: time.Millisecond, Max: fastPoll}); ; delay.Sleep(ctx) {
 		if s := r.supervisor.Load(); s != nil { // wait until Run has sent its first heartbeat
@@ -135,7 +135,7 @@ type pendingRebuild struct {
 }
 
 // rebuilds returns the rebuilds that CatchUp waits for.
-func (r *Runner) rebuilds(ctx context.Context) (pending []pendingRebuild, err error) {
+func (r *runner) rebuilds(ctx context.Context) (pending []pendingRebuild, err error) {
 	refs := r.refs()
 	scopes, err := viewcheck.ListPending(ctx, r.pool, refs[0].Store) // first, because a scope can widen to a shadow
 	if err != nil {
@@ -162,7 +162,7 @@ func (r *Runner) rebuilds(ctx context.Context) (pending []pendingRebuild, err er
 }
 
 // advanceRebuilds lets each shadow end where its active version is. It reports whether all rebuilds have finished.
-func (r *Runner) advanceRebuilds(ctx context.Context) (done bool, err error) {
+func (r *runner) advanceRebuilds(ctx context.Context) (done bool, err error) {
 	rebuilds, err := r.rebuilds(ctx)
 	for _, b := range rebuilds {
 		if b.shadow == nil {
@@ -185,7 +185,7 @@ func (r *Runner) advanceRebuilds(ctx context.Context) (done bool, err error) {
 }
 
 // obstacleOf returns why this runner cannot finish a shadow, or "".
-func (r *Runner) obstacleOf(shadow versions.Build) string {
+func (r *runner) obstacleOf(shadow versions.Build) string {
 	if shadow.Outdated {
 		return versions.AwaitsNewerCode
 	}

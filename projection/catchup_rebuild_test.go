@@ -67,7 +67,7 @@ func TestCatchUpFinishesInlineAndScopedRebuilds(t *testing.T) {
 
 	w.exec("UPDATE readmodels.tally_v1 SET sum = 5000")
 	livetest.Check(t, versions.Rebuild(t.Context(), w.pool, "daybook", "tally"))
-	livetest.Check(t, w.runner(Config{Inline: []Definition{inline}}).CatchUp(t.Context(), first))
+	livetest.Check(t, w.runner(Config{}, inline).CatchUp(t.Context(), first))
 	w.wantTally(1)
 }
 

@@ -27,7 +27,7 @@ const (
 // Check verifies that the projections, including inline ones, are installed as defined. It changes nothing and normally
 // takes two round trips for any number of projections. The error joins a [*NotInstalledError] or [*ShapeError] for each
 // mismatch.
-func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
+func (internals) Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
 	defined, err := define(projections)
 	if err != nil || len(defined) == 0 {
 		return err

@@ -27,11 +27,11 @@ type (
 		Amount decimal.Decimal
 		At     time.Time
 	}
-	inner struct {
+	embedded struct {
 		Depth int8
 	}
 	everything struct {
-		inner
+		embedded
 		AccountID string
 		Flag      bool
 		Small     int16
@@ -70,12 +70,12 @@ func TestColumnsRoundTrip(t *testing.T) {
 		},
 		"full": {
 			everything{
-				inner{-128}, "ü\u2028'\"\\", true, -32768, math.MaxInt64, math.MaxUint32, math.Nextafter(0.1, 1), at, []byte{0, 255}, uuid.UUID{1, 2},
+				embedded{-128}, "ü\u2028'\"\\", true, -32768, math.MaxInt64, math.MaxUint32, math.Nextafter(0.1, 1), at, []byte{0, 255}, uuid.UUID{1, 2},
 				mustDecimal("1234567890123456.780"), netip.MustParseAddr("2001:db8::1"), mustDecimal("7.50"),
 				[]line{{"a", mustDecimal("1.10"), settled}}, map[string]int64{"n": math.MinInt64}, &text, &at, &sum, &line{Amount: sum},
 			},
 			everything{
-				inner{-128}, "ü\u2028'\"\\", true, -32768, math.MaxInt64, math.MaxUint32, math.Nextafter(0.1, 1), settled, []byte{0, 255}, uuid.UUID{1, 2},
+				embedded{-128}, "ü\u2028'\"\\", true, -32768, math.MaxInt64, math.MaxUint32, math.Nextafter(0.1, 1), settled, []byte{0, 255}, uuid.UUID{1, 2},
 				mustDecimal("1234567890123456.780"), netip.MustParseAddr("2001:db8::1"), mustDecimal("7.50"),
 				[]line{{"a", mustDecimal("1.10"), settled}}, map[string]int64{"n": math.MinInt64}, &text, &settled, &sum, &line{Amount: sum},
 			},

@@ -36,7 +36,7 @@ type Named interface {
 // Definition is a projection that can be installed and run: a [View], a [Projection] or a View of package window.
 type Definition interface {
 	Named
-	// IsInline reports whether the projection runs in the transaction of each append instead of in a [Runner].
+	// IsInline reports whether the projection runs in the transaction of each append instead of in a [runner].
 	IsInline() bool
 	// Catalog returns the projection's Events field, joined with the catalogs that [StateOf] and [OnAll] bring.
 	Catalog() *eventstore.Catalog
@@ -174,7 +174,7 @@ func refFor(store, name string, version int) consumer.Ref {
 type extended struct{ spec extension.Spec }
 
 // NewExtension returns a [Definition] that applies events with the functions of spec.
-func NewExtension(spec extension.Spec) *extended { return &extended{spec} }
+func (internals) NewExtension(spec extension.Spec) *extended { return &extended{spec} }
 
 func (x *extended) ConsumerRef() consumer.Ref {
 	return refFor(x.spec.StoreSchema, x.spec.Name, x.spec.Version)

@@ -30,7 +30,7 @@
 //	err := app.Migrate(ctx)
 //	err = app.Run(ctx)
 //
-// Without an App, call [Install] with your migrations and start a [Runner] in each process:
+// Without an App, call [Install] with your migrations and start a [runner] in each process:
 //
 //	err := projection.Install(ctx, pool, Balances)
 //	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)

@@ -20,7 +20,7 @@ var (
 )
 
 // HandlerError describes the event that stopped a projection and unwraps to the cause. Its text appears in
-// [StoppedError.Reason], [Runner.Health], [Runner.Lag] and the log, and never includes the payload. Its fields are:
+// [StoppedError.Reason], [runner.Health], [runner.Lag] and the log, and never includes the payload. Its fields are:
 //
 //	Consumer string                   // the projection's name
 //	Version  int                      // the projection's version
@@ -147,7 +147,7 @@ func (e *StaleError) Error() string {
 	}
 	hint := ""
 	if e.Idle {
-		hint = " (no process runs it: is Runner.Run running, or App.Run with the Projections role? If so, `daybook status` has the cause)"
+		hint = " (no process runs it: is runner.Run running, or App.Run with the Projections role? If so, `daybook status` has the cause)"
 	}
 	lag := fmt.Sprintf("is at position %s, at most %d events behind %s", e.Have, e.Behind, e.Want)
 	if e.Behind == 0 && e.Have == e.Want {

@@ -16,7 +16,7 @@ import (
 type eventTable struct{ *eventtable.Table }
 
 // NewEventTable returns the [Definition] of an event table.
-func NewEventTable(table *eventtable.Table) Definition { return eventTable{table} }
+func (internals) NewEventTable(table *eventtable.Table) Definition { return eventTable{table} }
 
 func (t eventTable) define() (*definition, error) {
 	types, err := t.Types()

@@ -76,7 +76,7 @@ func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
 				async.Version = int(n)
 				livetest.Check(t, Install(t.Context(), owner, async, inline))
 				w := (&fixture{t: t, pool: runtime}).withInline(inline)
-				stop := w.start(w.runner(Config{Inline: []Definition{inline}}, async))
+				stop := w.start(w.runner(Config{}, async, inline))
 				token := w.append("a", added{1})
 				livetest.Until(t, owner, "the switch", "SELECT bool_and(role = 'active') FROM daybook.projection_versions WHERE version = $1", n)
 				for _, v := range []View[string, count]{async, inline} {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -30,7 +29,7 @@ import (
 //   - "rebuilding": a version is being built. This state is not ready if reads fail until the build has finished.
 //
 // Reason also counts the handlers that still run after [Config.Timeout], and names the one that has run longest.
-func (r *Runner) Health(context.Context) eventstore.Health {
+func (r *runner) Health(context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "projections", Ready: r.life.Running(), State: "running"}
 	if !h.Ready {
 		h.State, h.Reason = "not running", "call Run"
@@ -107,37 +106,13 @@ func severity(h eventstore.Health) int {
 	return slices.Index(ready, h.State)
 }
 
-// Lag describes how far a projection is behind the log.
-type Lag struct {
-	Projection string
-	Version    int
-	// State is the stored state: "running", "paused" or "stopped". Reason explains why the projection is not running.
-	State, Reason string
-	// Owner lists the processes that run the projection, separated by commas. It is empty if there are none.
-	Owner string
-	// Applied is the projection's checkpoint. Head is the position of the latest event. If the projection follows a
-	// topic that carries only part of the log, Head is the position of that topic's latest message.
-	Applied, Head eventstore.Position
-	// Behind is the distance from Applied to Head, an upper bound on the number of unapplied events or messages. For the
-	// active version, it and Age include the events that wait in the backlogs of tenants.
-	Behind int64
-	// Age is the age of the oldest unapplied event, or zero if there is none.
-	Age time.Duration
-	// Retrying, Parked and Draining count the blocked partition keys, whose events are missing although they precede
-	// Applied. Retrying keys wait for an automatic retry, parked keys wait for an operator, and draining keys are
-	// applying their queued events. Oldest is the time at which the oldest of them was blocked, or zero if there is
-	// none. A tenant's backlog counts as a draining key, but not for Oldest.
-	Retrying, Parked, Draining int
-	Oldest                     time.Time
-}
-
 // Lag returns the lag of each of the runner's projections. It queries the database, so it also covers projections that
 // other processes run. It first asks resting projections to store their progress, and gives them up to 250 ms.
-func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
+func (r *runner) Lag(ctx context.Context) ([]progress.ProjectionLag, error) {
 	if len(r.defined) > 0 {
 		progress.Refresh(ctx, r.life.DB(r.pool), r.defined[0].ref.Store, r.asyncNames()...)
 	}
-	lags := make([]Lag, len(r.defined))
+	lags := make([]progress.ProjectionLag, len(r.defined))
 	for i, d := range r.defined {
 		found, err := progress.Read(ctx, r.life.DB(r.pool), lagQuery(d.ref))
 		if err == nil && (len(found) == 0 || len(found[0].Segments) == 0) {
@@ -148,7 +123,7 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 		}
 		c := found[0]
 		s, blocked := c.Slowest(), c.Blocked()
-		lags[i] = Lag{
+		lags[i] = progress.ProjectionLag{
 			Projection: c.Name, Version: c.Version, State: c.State, Reason: c.Reason, Owner: strings.Join(c.Workers(), ", "),
 			Applied: eventstore.PositionAt(s.Checkpoint), Head: eventstore.PositionAt(s.Newest), Behind: s.Newest - s.Checkpoint, Age: c.Age(s.Oldest),
 			Retrying: int(blocked.Retrying), Parked: int(blocked.Parked), Draining: int(blocked.Draining), Oldest: blocked.Since,
@@ -163,7 +138,7 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 }
 
 // asyncNames returns the names of the projections that have workers.
-func (r *Runner) asyncNames() []string {
+func (r *runner) asyncNames() []string {
 	names := make([]string, len(r.defined))
 	for i, d := range r.defined {
 		names[i] = d.ref.Name
@@ -171,7 +146,7 @@ func (r *Runner) asyncNames() []string {
 	return names
 }
 
-func (r *Runner) addBacklogs(ctx context.Context, ref consumer.Ref, lag *Lag) error {
+func (r *runner) addBacklogs(ctx context.Context, ref consumer.Ref, lag *progress.ProjectionLag) error {
 	backlogs, err := progress.TenantBacklogs(ctx, r.life.DB(r.pool), ref.Store, "")
 	for _, b := range backlogs {
 		if b.Consumer.Name == ref.Name && b.Consumer.Version == ref.Version {

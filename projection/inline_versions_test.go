@@ -99,7 +99,7 @@ func (w *fixture) untilTallyActive(version int) {
 }
 
 func (w *fixture) startInlineRunner(v Definition) (stop func()) {
-	return w.start(w.runner(Config{Inline: []Definition{v}, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))}))
+	return w.start(w.runner(Config{Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))}, v))
 }
 
 func (w *fixture) appendCopies(id string, n int) {
@@ -407,7 +407,7 @@ func TestInlineRedeployingSwitchesBack(t *testing.T) {
 	w.install(v2)
 	appendDuring(t, func() {}, w.withInline(v2))
 	w.exec("UPDATE daybook.projection_versions SET seen_until = '-infinity'")
-	w.start(w.runner(Config{Inline: []Definition{v1}, Lease: time.Second}))
+	w.start(w.runner(Config{Lease: time.Second}, v1))
 	w.untilTallyActive(1)
 	w.wantTally(1)
 }

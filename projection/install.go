@@ -22,12 +22,12 @@ import (
 // Install creates the tables of the projections and registers them in the event store. It is idempotent, and safe to
 // call from several processes at once. App.Migrate calls it for an App's projections.
 //
-// Install needs a role that may create tables and write to the store's schema. A [Runner] does not need to create
+// Install needs a role that may create tables and write to the store's schema. A [runner] does not need to create
 // tables, so call Install with your migrations. A view's tables belong to the installing role. If the application uses
 // another role, grant that role USAGE on the schema and SELECT, INSERT, UPDATE and DELETE on its tables; ALTER DEFAULT
 // PRIVILEGES covers future versions.
 //
-// A new version is built beside the active one, by a Runner or, for an inline view, by Install itself. Readers switch
+// A new version is built beside the active one, by a runner or, for an inline view, by Install itself. Readers switch
 // to it when it has caught up. Older versions remain until they are dropped. The SQL view of a first version fails with
 // SQLSTATE DB008 until the projection has applied the events that existed at installation.
 //
@@ -40,7 +40,7 @@ import (
 // change of its event types would affect its rows. It returns a [*NotInstalledError] if the store has not been
 // migrated. It also fails if a table exists but is not registered in this store, for example because it belongs to a
 // projection of another store.
-func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
+func (internals) Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
 	defined, err := define(projections)
 	if err != nil || len(defined) == 0 {
 		return err
@@ -245,7 +245,7 @@ func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []ver
 			return fmt.Errorf("look for earlier events: %w", err)
 		}
 		if earlier != "" {
-			return errors.New("the log has events of its types, which an inline projection would miss: use a Runner")
+			return errors.New("the log has events of its types, which an inline projection would miss: use a runner")
 		}
 	}
 	return d.setUpHandlers(ctx, tx, others)

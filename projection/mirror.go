@@ -96,11 +96,9 @@ func (m *Mirror) validate() error {
 	return nil
 }
 
-// Install registers the mirror, which then starts with a copy of all rows. Call it after [Install], with the same role.
-// App.Migrate calls it for an App's mirrors. It is idempotent, and safe to call from several processes at once.
-//
-// While a store has a mirror, releases without mirrors do not start on it.
-func (m *Mirror) Install(ctx context.Context, pool *pgxpool.Pool) error {
+// InstallMirror registers a mirror whose view is installed. The mirror then starts with a copy of all rows. It is
+// idempotent, and safe to call from several processes at once.
+func (internals) InstallMirror(ctx context.Context, pool *pgxpool.Pool, m *Mirror) error {
 	if err := m.validate(); err != nil {
 		return err
 	}

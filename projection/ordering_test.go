@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 func TestViewFollowsTheLog(t *testing.T) {
@@ -112,7 +113,7 @@ func TestUnhandledEventsAdvanceCheckpoint(t *testing.T) {
 }
 
 type recordingSource struct {
-	Source
+	consumer.Source
 	mu    sync.Mutex
 	reads []eventstore.Position
 }

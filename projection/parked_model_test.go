@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/retry/retrytest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -22,7 +23,7 @@ import (
 // steppedLog releases events on a simulated clock. The clock advances only when the worker is idle, to the next arrival
 // or due retry. Any delay is therefore caused by the worker's scheduling, and not by the machine.
 type steppedLog struct {
-	Source
+	consumer.Source
 	w        *fixture
 	consumer string
 	arrivals []arrival

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // trial is one run of a projection and a view over random failures, restarts and takeovers.
@@ -130,7 +131,7 @@ func (tr *trial) config() Config {
 
 // run starts and stops up to two workers while events are appended. It then fixes all failures, redrives the dead
 // letters and checks the results.
-func (tr *trial) run(source func() Source) {
+func (tr *trial) run(source func() consumer.Source) {
 	t := tr.t
 	stops := [2]func(){func() {}, func() {}}
 	for range 12 {
@@ -218,13 +219,13 @@ func TestKeysStayInOrderUnderRandomFailures(t *testing.T) {
 				t.Logf("seed %d", seed)
 				tr := newTrial(t, seed, c.route)
 				if !c.followed {
-					tr.run(func() Source { return tr.store.Log() })
+					tr.run(func() consumer.Source { return tr.store.Log() })
 					held += tr.held
 					continue
 				}
 				tr.registerGroup("tests", tr.p, tr.v)
 				stop := tr.topicFixture.run(tr.relay(tr.channel, delivery.Config{}))
-				tr.run(func() Source {
+				tr.run(func() consumer.Source {
 					return tr.subscription(tr.channel, delivery.SubscriptionConfig{Silence: 300 * time.Millisecond})
 				})
 				stop()

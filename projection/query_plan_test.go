@@ -115,4 +115,4 @@ func checkNoSeqScan(t *testing.T, w *fixture, name, sql, settings, values string
 	livetest.Exec(t, tx, "DEALLOCATE p")
 }
 
-var _ Source = (*pgstore.Log)(nil)
+var _ consumer.Source = (*pgstore.Log)(nil)

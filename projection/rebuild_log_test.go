@@ -24,7 +24,7 @@ func TestWorkerOfAFinishedRebuildLogsNoWarning(t *testing.T) {
 	conns, err := service.Open(w.pool, w.pool.Config(), 4)
 	livetest.Check(t, err)
 	t.Cleanup(conns.Close)
-	s := &supervisor{Runner: w.runner(Config{Lease: time.Second}, tallyView(1)), conns: conns}
+	s := &supervisor{runner: w.runner(Config{Lease: time.Second}, tallyView(1)), conns: conns}
 	worker := consumer.New(s.spec(s.definitionOf(builds[0]), builds[0], builds), s.source, s.cfg)
 	livetest.Start(t, func(ctx context.Context) error { return consumer.Run(ctx, conns, worker) })
 	livetest.Eventually(t, "the worker has looked for its segment", func() bool { return worker.Status().Reason != "" })

@@ -27,7 +27,7 @@ func TestChecksWithoutAnAddedFold(t *testing.T) {
 			w.install(full)
 			run := func(v Definition) func() {
 				if inline {
-					return w.start(w.runner(Config{Inline: []Definition{v}}))
+					return w.start(w.runner(Config{}, v))
 				}
 				return w.start(w.runner(Config{}, v))
 			}

@@ -52,7 +52,7 @@ func TestRetiredInlineVersionIsReadWhileEventsAreQueued(t *testing.T) {
 	livetest.Check(t, err)
 	w.exec("UPDATE daybook.projection_versions SET fields = NULL") // as after an upgrade
 	w.install(v2)
-	w.start(w.runner(Config{Inline: []Definition{v2}}))
+	w.start(w.runner(Config{}, v2))
 	livetest.Until(t, w.pool, "the switch", "SELECT role = 'retired' FROM daybook.projection_versions WHERE version = 1")
 	for _, writer := range []Definition{v2, v1, v2} {
 		w.withInline(writer).append("a", added{1})

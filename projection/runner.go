@@ -3,7 +3,6 @@ package projection
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -21,20 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Source supplies the events that a [Runner] applies. It is usually an event store's log, such as *postgres.Log. An
-// *outbox.Subscription, which receives events from a broker, is a Source too. The interface has these methods:
-//
-//	// ReadPage returns up to limit events that match f and follow the position after.
-//	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
-//	// Wait blocks until the log may have events beyond the position after, or until ctx ends.
-//	Wait(ctx context.Context, after eventstore.Position) error
-//
-// If ReadPage returns an error that matches [eventstore.ErrHistory], the projection stops. Other errors are retried.
-//
-// With a source of your own, an erasure, a deletion or a repair reads all of it, because it may differ from the log.
-type Source = consumer.Source
-
-// Config configures a [Runner]. The zero value is valid.
+// Config configures the projections of an App. The zero value is valid.
 type Config struct {
 	// Lease is the time after which other processes take over the projections of an unresponsive process. It does not
 	// limit handlers; Timeout does. Default 10 s.
@@ -66,22 +52,17 @@ type Config struct {
 	// timeout. Default 30 s.
 	//
 	// A handler that ignores the cancellation is abandoned: its transaction is rolled back, its later writes have no
-	// effect, and the projection continues. [Runner.Health] reports abandoned handlers that still run. If a process has
+	// effect, and the projection continues. App.Health reports abandoned handlers that still run. If a process has
 	// more than 64 of them, the projection stops.
 	Timeout time.Duration
 	// Clock returns the current time for scheduling retries. Default [time.Now].
 	Clock func() time.Time
 	// Logger receives one line per change of state, never one per event. It also receives a line when a partition key
 	// is parked or later released, and the stack of each panic. Those lines are limited to ten of each kind per second,
-	// followed by a count of the omitted lines. Default: no logging.
+	// followed by a count of the omitted lines. Default: the App's Logger.
 	Logger *slog.Logger
 	// Observer is notified of batches, failures and blocked partition keys. Default: none.
 	Observer eventstore.Observer
-	// Inline lists inline views that this runner rebuilds, switches and verifies. The store still applies their
-	// events. A runner may have only inline views.
-	Inline []Definition
-	// Mirrors lists the mirrors of the runner's views; see [Mirror.Install]. With an App, use App.Mirror.
-	Mirrors []*Mirror
 
 	probe func(point string) // called at the crash points of tests
 }
@@ -104,7 +85,7 @@ const (
 	Stop = consumer.StopConsumer
 )
 
-// Runner follows the log and applies events to projections. Each projection has its own transactions and checkpoint.
+// runner follows the log and applies events to projections. Each projection has its own transactions and checkpoint.
 // The checkpoint also advances over events that the projection does not handle, so any token can be waited for. The
 // runner performs rebuilds and version switches too.
 //
@@ -116,10 +97,10 @@ const (
 // the projection has read. Other projections continue. A process that starts later or was on standby retries the
 // stopped projection, but the process that stopped it does not. Deploying a fix is therefore enough to resume it.
 //
-// A Runner is safe for concurrent use, but only one call of Run may be active at a time.
-type Runner struct {
+// A runner is safe for concurrent use, but only one call of Run may be active at a time.
+type runner struct {
 	pool    *pgxpool.Pool
-	source  Source
+	source  consumer.Source
 	cfg     consumer.Config
 	defined []*definition
 	inline  []*definition
@@ -130,10 +111,11 @@ type Runner struct {
 	supervisor atomic.Pointer[supervisor] // of the latest Run
 }
 
-// NewRunner returns a runner that applies the events of source to the projections. It validates the definitions and cfg
+// NewRunner returns a runner that applies the events of source to the projections. The store applies those of inline views,
+// which the runner only rebuilds, switches and verifies. NewRunner validates the definitions and cfg
 // without using the database, and reports all problems in one error. The runner does not use the connections of pool:
 // all running components created from pool share a separate, bounded set of connections with the same settings.
-func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Definition) (*Runner, error) {
+func (internals) NewRunner(pool *pgxpool.Pool, source consumer.Source, cfg Config, projections ...Definition) (*runner, error) {
 	inner := consumer.Config{
 		Lease: cfg.Lease, BatchSize: cfg.BatchSize, OnFailure: cfg.OnFailure, Attempts: cfg.Attempts, RetryBase: cfg.RetryBase,
 		RetryCap: cfg.RetryCap, Classify: cfg.Classify, MaxParked: cfg.MaxParked, Clock: cfg.Clock,
@@ -143,28 +125,20 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	f := service.ConfigErrors{Prefix: "projection: new runner: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the read models' database")
 	f.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
-	f.Require(len(projections)+len(cfg.Inline) > 0, "there are no projections: pass at least one")
+	f.Require(len(projections) > 0, "there are no projections: pass at least one")
 	err := inner.Validate()
 	f.Require(err == nil, "%w", err)
-	all, err := define(slices.Concat(projections, cfg.Inline))
+	all, err := define(projections)
 	f.Add(err)
-	if err == nil {
-		f.Add(checkMirrors(cfg.Mirrors, all))
-	}
 	var defined, inline []*definition
 	for _, d := range all {
 		if d.logger != nil {
 			d.logger.Store(cfg.Logger)
 		}
-		listed := slices.ContainsFunc(cfg.Inline, func(p Definition) bool { return p != nil && p.ConsumerRef() == d.ref })
 		switch {
-		case d.inline && listed:
+		case d.inline:
 			d.panics.logger = inner.Logger
 			inline = append(inline, d)
-		case d.inline:
-			f.Add(fmt.Errorf("projection: define %s: Inline: is true: pass it to App.Project, not to a Runner", d))
-		case listed:
-			f.Addf("Config.Inline: %s is not inline: pass it as an argument instead", d)
 		case d.fromLog && !carriesLog(source):
 			f.Addf("%s: FromLog: is true, but the source has only a topic: remove FromLog, or do not name the projection in App.Subscribe", d)
 		default:
@@ -174,11 +148,17 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, mirrors: slices.Clone(cfg.Mirrors)}, nil
+	return &runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline}, nil
+}
+
+// Mirror makes the runner send the mirrors of its views. Call it before Run.
+func (r *runner) Mirror(mirrors ...*Mirror) error {
+	r.mirrors = slices.Clone(mirrors)
+	return checkMirrors(mirrors, slices.Concat(r.defined, r.inline))
 }
 
 // carriesLog reports whether s can be read as the whole log.
-func carriesLog(s Source) bool {
+func carriesLog(s consumer.Source) bool {
 	named, ok := s.(consumer.NamedSource)
 	return !ok || named.Carries() == ""
 }
@@ -188,7 +168,7 @@ func carriesLog(s Source) bool {
 //
 // Run fails immediately with a [*NotInstalledError] or [*ShapeError] for each projection whose tables are missing or
 // differ from its definition. It returns a [*ShutdownError] if a handler ignores the cancellation of its context.
-func (r *Runner) Run(ctx context.Context) error {
+func (r *runner) Run(ctx context.Context) error {
 	ctx = tenancy.WholeLog(ctx)
 	var builds []versions.Build
 	var tenants bool
@@ -207,7 +187,7 @@ func (r *Runner) Run(ctx context.Context) error {
 }
 
 // prepare compares the definitions with the store and records the changes that are allowed.
-func (r *Runner) prepare(ctx context.Context, db *pgxpool.Pool) error {
+func (r *runner) prepare(ctx context.Context, db *pgxpool.Pool) error {
 	all := slices.Concat(r.defined, r.inline)
 	if err := check(ctx, db, all); err != nil {
 		return err
@@ -218,7 +198,7 @@ func (r *Runner) prepare(ctx context.Context, db *pgxpool.Pool) error {
 	return versions.RaiseTargets(ctx, db, r.refs())
 }
 
-func (r *Runner) refs() (refs []registry.Ref) {
+func (r *runner) refs() (refs []registry.Ref) {
 	for _, d := range slices.Concat(r.defined, r.inline) {
 		refs = append(refs, registry.Ref(d.ref))
 	}
@@ -226,7 +206,7 @@ func (r *Runner) refs() (refs []registry.Ref) {
 }
 
 // definitionOf returns the definition that b is built from, or nil if this runner lacks it.
-func (r *Runner) definitionOf(b versions.Build) *definition {
+func (r *runner) definitionOf(b versions.Build) *definition {
 	candidates := r.defined
 	if b.IsInline() {
 		candidates = r.inline
@@ -240,7 +220,7 @@ func (r *Runner) definitionOf(b versions.Build) *definition {
 }
 
 // drain implements [versions.Switcher.Drain]. It leaves a build to other processes if this runner lacks its definition.
-func (r *Runner) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (more bool, err error) {
+func (r *runner) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (more bool, err error) {
 	if d := r.definitionOf(b); d != nil {
 		return d.drain(ctx, tx, b)
 	}

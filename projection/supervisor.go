@@ -26,9 +26,9 @@ import (
 // The supervisor polls at fastPoll after a change, and slows down to idlePoll.
 const fastPoll, idlePoll = 50 * time.Millisecond, time.Second
 
-// supervisor keeps the workers of one [Runner.Run] in line with the stored builds, and starts switches and checks.
+// supervisor keeps the workers of one [runner.Run] in line with the stored builds, and starts switches and checks.
 type supervisor struct {
-	*Runner
+	*runner
 	conns     *service.Pool
 	tenants   bool // the store has tenants
 	tasks     service.Tasks
@@ -58,7 +58,7 @@ type buildStatus struct {
 }
 
 // snapshot returns all builds of the runner's projections as of the last poll.
-func (r *Runner) snapshot() (all []buildStatus) {
+func (r *runner) snapshot() (all []buildStatus) {
 	s := r.supervisor.Load()
 	if s == nil {
 		return nil
@@ -78,9 +78,9 @@ func (r *Runner) snapshot() (all []buildStatus) {
 }
 
 // supervise runs until ctx ends. builds is the result of the first poll.
-func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build, tenants bool) error {
+func (r *runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build, tenants bool) error {
 	s := &supervisor{
-		Runner: r, conns: conns, tenants: tenants, changed: make(chan struct{}, 1),
+		runner: r, conns: conns, tenants: tenants, changed: make(chan struct{}, 1),
 		tasks: service.Tasks{Logger: r.cfg.Logger, Reporter: conns.Reporter(r.refs()[0].Store)},
 		scan:  r.newScan(), switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
 	}
@@ -240,7 +240,7 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 
 // newScan returns the scan that the builds share, or nil unless they read a store's whole log. A source of the user's own may
 // answer each reader differently.
-func (r *Runner) newScan() *logscan.Scan {
+func (r *runner) newScan() *logscan.Scan {
 	source := r.source
 	if topic, ok := source.(consumer.CatchUpSource); ok {
 		source = topic.CatchesUpFrom()
@@ -295,7 +295,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 			return nil
 		}
 	}
-	// ByTenant changes the events of the source, and [Runner.CatchUp] gives each shadow an end of its own.
+	// ByTenant changes the events of the source, and [runner.CatchUp] gives each shadow an end of its own.
 	if d.bulk != nil && !spec.ByTenant && (s.bound == nil || !b.IsShadow()) {
 		spec.Rebuild.Scan = func() *logscan.Scan {
 			if inBulk() && !latest().Complete { // a complete version may have readers, or a switch may wait for it

@@ -31,7 +31,7 @@ SELECT format('CREATE SCHEMA %I;', $2::text) || string_agg(format('CREATE VIEW %
 
 // CheckTenants returns the reason why the handlers of p cannot be confined to one tenant, or nil. With trial, it also runs
 // them on some stored events. It changes nothing, and works on the schema of an earlier release.
-func CheckTenants(ctx context.Context, pool *pgxpool.Pool, p Definition, trial bool) error {
+func (internals) CheckTenants(ctx context.Context, pool *pgxpool.Pool, p Definition, trial bool) error {
 	d, err := p.define()
 	if err != nil || d.confinedHandlers() == nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // topicAll carries every event, and topicSome only the removals.
@@ -91,7 +92,7 @@ func (w *topicFixture) subscription(from message.Subscriber, cfg delivery.Subscr
 }
 
 // runnerOn returns a runner that reads from the given source.
-func (w *topicFixture) runnerOn(from Source, cfg Config, defs ...Definition) *Runner {
+func (w *topicFixture) runnerOn(from consumer.Source, cfg Config, defs ...Definition) *Runner {
 	w.t.Helper()
 	r, err := NewRunner(w.pool, from, cfg, defs...)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/progress"
 )
 
 // Only the messages of the topic that a projection follows count as its lag.
@@ -18,7 +19,7 @@ func TestTopicLagCountsOnlyItsMessages(t *testing.T) {
 	s := w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome})
 	both := w.subscription(w.channel, delivery.SubscriptionConfig{})
 	runners := []*Runner{w.runnerOn(s, Config{}, some), w.runnerOn(both, Config{}, all)}
-	lag := func(i int) Lag {
+	lag := func(i int) progress.ProjectionLag {
 		t.Helper()
 		l, err := runners[i].Lag(t.Context())
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -101,7 +102,7 @@ func TestTopicGroupIsLostAfterRetention(t *testing.T) {
 	w := newTopicFixture(t, steady, whole, part, firstWhole, firstPart, firstHead)
 	var lines livetest.LogBuffer
 	w.run(w.relay(w.channel, delivery.Config{CleanEvery: 100 * time.Millisecond, Retention: retention, Logger: lines.Logger()}))
-	subscribe := func(p Projection, catchUp Source, start outbox.Start) *delivery.Subscription {
+	subscribe := func(p Projection, catchUp consumer.Source, start outbox.Start) *delivery.Subscription {
 		return w.subscription(w.channel, delivery.SubscriptionConfig{Group: "of_" + p.Name, CatchUp: catchUp, StartAt: start})
 	}
 	w.follow(subscribe(steady, nil, 0), Config{}, steady)

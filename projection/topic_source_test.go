@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 )
 
 // A projection alternates between the log and a topic while events are appended, and loses or duplicates none. It
@@ -22,7 +23,7 @@ func TestSwitchBetweenLogAndTopic(t *testing.T) {
 	f := w.traffic()
 	f.append(10)
 	for round := range max(testscale.N(8), 4) {
-		var from Source = w.store.Log()
+		var from consumer.Source = w.store.Log()
 		known := f.token.Marks()[0].Position.Ordinal() // later appends have higher positions
 		moved := func() bool { return w.checkpointOf(p.Name) > known }
 		if round%2 == 1 {
@@ -55,7 +56,7 @@ func TestIncompatibleSourceStopsProjection(t *testing.T) {
 	w := newTopicFixture(t, ofLog, ofAll, ofSome)
 	w.registerGroup("tests", ofAll)
 	w.run(w.relay(w.channel, delivery.Config{}))
-	sources := map[string]Source{
+	sources := map[string]consumer.Source{
 		"the log":            w.store.Log(),
 		"topic " + topicAll:  w.subscription(w.channel, delivery.SubscriptionConfig{}),
 		"topic " + topicSome: w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome}),

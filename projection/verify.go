@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/projection/wire"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -38,7 +39,7 @@ func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(
 	return serve(worker, ctx)
 }
 
-func (c *compiled) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
+func (c *compiled) checker(pool *service.Pool, src consumer.Source, b versions.Build) viewcheck.Worker {
 	c = c.bound(b, nil)
 	c.table.SkipEqualRows()
 	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant(), Fingerprint: c.table.Fingerprint, KeepsEmpty: c.table.KeepsEmpty()}
@@ -182,7 +183,7 @@ func (r *replayedRows) Extra(keys pgx.Rows, report func(key string, unordered bo
 }
 
 // Inspect describes a definition so that an App can check it for findings.
-func Inspect(p Definition) (s viewcheck.Subject, err error) {
+func (internals) Inspect(p Definition) (s viewcheck.Subject, err error) {
 	all, err := define([]Definition{p})
 	if err != nil {
 		return s, err
@@ -286,9 +287,9 @@ func (c *compiled) readRows(ctx context.Context, tx pgx.Tx, keys []rowKey, into 
 	return err
 }
 
-// HandlerTypes returns the stored event types for which a [Runner] calls the handlers of p. Such handlers can send
+// HandlerTypes returns the stored event types for which a [runner] calls the handlers of p. Such handlers can send
 // messages and commands. The result is nil for a [View], an inline projection or an invalid definition.
-func HandlerTypes(p Definition) []string {
+func (internals) HandlerTypes(p Definition) []string {
 	if d, err := p.define(); err == nil && d.table == nil && !d.inline {
 		return slices.Clone(d.types)
 	}

@@ -272,7 +272,7 @@ func TestChecksOmitQueuedInlineEvents(t *testing.T) {
 	c := checksOf(w, v)
 	c.want("")
 	c.repair("a")
-	w.start(w.runner(Config{Inline: []Definition{v}}))
+	w.start(w.runner(Config{}, v))
 	livetest.Until(t, w.pool, "the queued event is applied once", "SELECT sum = 11 AND NOT EXISTS (SELECT FROM daybook.projection_pending) FROM readmodels.queued")
 	c.want("")
 }

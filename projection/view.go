@@ -79,7 +79,7 @@ type View[K comparable, S any] struct {
 	// or the scale of a decimal. The view then continues from its rows, instead of reading their streams again. If the
 	// declaration is false, the rows are wrong. Setting it needs no new Version.
 	IgnoreDetails bool
-	// Inline makes the view run in the transaction of each append instead of in a [Runner], so its rows are never older
+	// Inline makes the view run in the transaction of each append instead of in a [runner], so its rows are never older
 	// than the log. An error or a panic in a fold fails the append. Appends that change the same row wait for each other.
 	//
 	// The database queues the events that are appended without the view, such as by a manual INSERT. The next append folds
@@ -108,7 +108,7 @@ type View[K comparable, S any] struct {
 	// rebuild. Zero keeps the stored number, which starts at 1. A view whose rows receive events from several
 	// partitions stays on one segment. Segments commit separately, so readers can see a part of an append.
 	Segments int
-	// FromLog makes the view read the log although its App or [Runner] consumes a topic. It then shows each append whole,
+	// FromLog makes the view read the log although its App or [runner] consumes a topic. It then shows each append whole,
 	// which it cannot while the partitions of a topic arrive separately. Changing it needs no new Version.
 	FromLog bool
 	// ManualSwitch keeps a new version inactive until an operator switches to it.

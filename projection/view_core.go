@@ -107,7 +107,7 @@ type compiled struct {
 	folds  map[reflect.Type][]*untypedFold
 	filter categoryFilter
 	merges *viewcheck.MergeGuard
-	// logger is shared by all copies. A Runner sets it before the view runs.
+	// logger is shared by all copies. A runner sets it before the view runs.
 	logger *atomic.Pointer[slog.Logger]
 	// warnedOfSlowRow and loggedLoss are shared by all copies.
 	warnedOfSlowRow, loggedLoss *atomic.Bool

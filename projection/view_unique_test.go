@@ -114,7 +114,7 @@ func TestRebuildExchangesUniqueValuesAndLogsChangedRows(t *testing.T) {
 	want, _, err := w.deal(1, 2, 3, 4)
 	livetest.Check(t, err)
 	w.exec("DELETE FROM readmodels.seats_v1; INSERT INTO readmodels.seats_v1 VALUES ('0', 2), ('1', 1), ('2', 3), ('stray', 4)")
-	w.start(w.runner(Config{Inline: []Definition{v}, Logger: log.Logger()}))
+	w.start(w.runner(Config{Logger: log.Logger()}, v))
 	livetest.Check(t, admin.New(w.pool, "").Rebuild(t.Context(), v.Name))
 	livetest.Eventually(t, "the warning", func() bool { return strings.Contains(log.String(), "consumer=seats version=1 rows=4") }, log.String)
 	if got := rowsOf(w, v); !maps.Equal(got, want) {

@@ -30,6 +30,7 @@ type WaiterConfig struct {
 //
 // A Waiter is safe for concurrent use if its Querier is.
 type Waiter struct {
+	internalsPart
 	db         Querier
 	observer   eventstore.Observer
 	catchingUp bool // set by CatchUp: wait through retries, and for the named version even if it is inactive

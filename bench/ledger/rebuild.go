@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -83,13 +84,13 @@ func (h history) rebuild(ctx context.Context, version int) (r rebuilt, _ error) 
 	defer store.Close()
 	view := balances
 	view.Version = version
-	runner, err := projection.NewRunner(h.pool, store.Log(), projection.Config{Logger: quiet}, view)
+	runner, err := projector.NewRunner(h.pool, store.Log(), projection.Config{Logger: quiet}, view)
 	if err != nil {
 		return r, err
 	}
 	head := eventstore.MakeToken(store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(h.events))})
 	start := time.Now()
-	if err := projection.Install(ctx, h.pool, view); err != nil {
+	if err := projector.Install(ctx, h.pool, view); err != nil {
 		return r, err
 	}
 	if err := runner.CatchUp(ctx, head); err != nil {

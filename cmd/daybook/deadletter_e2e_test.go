@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -58,7 +59,7 @@ func ordersProjection() projection.Projection {
 
 // runWorker runs the projection in a child process, so that a test can kill it.
 func runWorker(ctx context.Context, c livetest.Worker) error {
-	runner, err := projection.NewRunner(c.Pool, c.Store.Log(), projection.Config{
+	runner, err := projector.NewRunner(c.Pool, c.Store.Log(), projection.Config{
 		OnFailure: projection.Park,
 		Lease:     time.Second, BatchSize: 20,
 		Classify: func(err error) eventstore.FailureKind {
@@ -83,7 +84,7 @@ type shop struct {
 
 func newShop(t *testing.T) *shop {
 	pool := pgtest.New(t)
-	if err := projection.Install(t.Context(), pool, ordersProjection()); err != nil {
+	if err := projector.Install(t.Context(), pool, ordersProjection()); err != nil {
 		t.Fatal(err)
 	}
 	store := livetest.Store(t, pool, pgstore.Config{})

@@ -3,6 +3,7 @@ package main
 import (
 	"testing"
 
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -14,7 +15,7 @@ func TestDropAndReinstallProjection(t *testing.T) {
 	for kind, install := range map[string]func(tillFixture) projection.Definition{
 		"view": func(w tillFixture) projection.Definition { return w.install(1) },
 		"window": func(w tillFixture) projection.Definition {
-			livetest.Check(w.t, projection.Install(w.t.Context(), w.pool, hourly()))
+			livetest.Check(w.t, projector.Install(w.t.Context(), w.pool, hourly()))
 			return hourly()
 		},
 	} {
@@ -23,7 +24,7 @@ func TestDropAndReinstallProjection(t *testing.T) {
 			w := newTillFixture(t)
 			const drop = "projection drop tills 1"
 			build := func() {
-				runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, install(w))
+				runner, err := projector.NewRunner(w.pool, w.store.Log(), projection.Config{}, install(w))
 				livetest.Check(t, err)
 				defer livetest.Start(t, runner.Run)()
 				livetest.Until(t, w.pool, "the log is applied", "SELECT floor = 20 FROM daybook.segments")
@@ -72,6 +73,6 @@ func TestDropRefusesAnActiveVersionThatIsNeeded(t *testing.T) {
 	w.install(2)
 	w.run("projection pause tills", 0, "paused")
 	w.run("projection drop tills 1", exitRefused, "drop the other versions")
-	livetest.Check(t, projection.Install(t.Context(), w.pool, balances("limits", true)))
+	livetest.Check(t, projector.Install(t.Context(), w.pool, balances("limits", true)))
 	w.run("projection drop limits 3", exitRefused, "inline")
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -47,12 +48,12 @@ func (w tillFixture) install(version int) projection.Definition {
 	v := projection.View[string, int64]{Name: "tills", Version: version, ManualSwitch: true, Events: creditEvents, Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(sum int64, e projection.Event[credited]) int64 { return sum + e.Payload.Cents*int64(version) }),
 	}}
-	livetest.Check(w.t, projection.Install(w.t.Context(), w.pool, v))
+	livetest.Check(w.t, projector.Install(w.t.Context(), w.pool, v))
 	return v
 }
 
 func (w tillFixture) deploy(version int) {
-	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, w.install(version))
+	runner, err := projector.NewRunner(w.pool, w.store.Log(), projection.Config{}, w.install(version))
 	livetest.Check(w.t, err)
 	livetest.Start(w.t, runner.Run)
 	livetest.Check(w.t, admin.New(w.pool, "").Wait(w.t.Context(), "tills", nil))
@@ -188,8 +189,8 @@ func TestVerifyDoesNotSuggestARepairThatHasFailed(t *testing.T) {
 	impure := projection.View[string, int64]{Name: "tills", Version: 1, Events: creditEvents, Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(int64, projection.Event[credited]) int64 { return calls.Add(1) }),
 	}}
-	livetest.Check(t, projection.Install(t.Context(), w.pool, impure))
-	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, impure)
+	livetest.Check(t, projector.Install(t.Context(), w.pool, impure))
+	runner, err := projector.NewRunner(w.pool, w.store.Log(), projection.Config{}, impure)
 	livetest.Check(t, err)
 	livetest.Start(t, runner.Run)
 	livetest.Check(t, admin.New(w.pool, "").Wait(t.Context(), "tills", nil))
@@ -215,8 +216,8 @@ func TestProjectionRebuildOfOneStream(t *testing.T) {
 	total := projection.View[string, int64]{Name: "total", Version: 1, Events: creditEvents, Folds: []projection.Fold[string, int64]{
 		projection.On(func(projection.Event[credited]) string { return "all" }, func(n int64, _ projection.Event[credited]) int64 { return n + 1 }),
 	}}
-	livetest.Check(t, projection.Install(t.Context(), w.pool, total))
-	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, w.install(1), total)
+	livetest.Check(t, projector.Install(t.Context(), w.pool, total))
+	runner, err := projector.NewRunner(w.pool, w.store.Log(), projection.Config{}, w.install(1), total)
 	livetest.Check(t, err)
 	livetest.Start(t, runner.Run)
 	for view, scope := range map[string]string{"tills": `"stream"`, "total": `"everything"`} {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -27,7 +28,7 @@ func TestProjectionShowDescribesAWindow(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newTillFixture(t)
-	livetest.Check(t, projection.Install(t.Context(), w.pool, hourly()))
+	livetest.Check(t, projector.Install(t.Context(), w.pool, hourly()))
 	show := func(want string) {
 		t.Helper()
 		wantContains(t, strings.Join(strings.Fields(w.run("projection show tills", 0, "")), " "), "tills 1 window active", want)
@@ -36,7 +37,7 @@ func TestProjectionShowDescribesAWindow(t *testing.T) {
 	w.run("projection list", 0, "window")
 	show(definition + "none 0")
 
-	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, hourly())
+	runner, err := projector.NewRunner(w.pool, w.store.Log(), projection.Config{}, hourly())
 	livetest.Check(t, err)
 	stop := livetest.Start(t, runner.Run)
 	livetest.Until(t, w.pool, "the log is applied", "SELECT floor = 20 FROM daybook.segments")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -76,10 +77,10 @@ func TestStatusShowsConsumers(t *testing.T) {
 	pool := pgtest.New(t)
 	url := pool.Config().ConnString()
 	followed, inline := balances("balances", false), balances("limits", true)
-	if err := projection.Install(ctx, pool, followed, inline); err != nil {
+	if err := projector.Install(ctx, pool, followed, inline); err != nil {
 		t.Fatal(err)
 	}
-	store := livetest.Store(t, pool, pgstore.Config{Inline: projection.ForStore(inline)})
+	store := livetest.Store(t, pool, pgstore.Config{Inline: projector.ForStore(inline)})
 	var tokens []eventstore.Token
 	for i := range 10 {
 		event, err := accountEvents.Encode(opened{int64(i)})
@@ -95,7 +96,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"VERSION": "3", "KIND": "projection", "STATE": "no worker",
 		"CHECKPOINT": "0", "LAG": "10", "OWNER": "-"})
 
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, followed)
+	runner, err := projector.NewRunner(pool, store.Log(), projection.Config{}, followed)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -35,11 +36,11 @@ func TestStatusReportsMissingWorkers(t *testing.T) {
 func TestStatusKnowsWhenAnIdleWorkerShutDown(t *testing.T) {
 	t.Parallel()
 	f, view := newDeadLetterFixture(t), balances("balances", false)
-	if err := projection.Install(t.Context(), f.pool, view); err != nil {
+	if err := projector.Install(t.Context(), f.pool, view); err != nil {
 		t.Fatal(err)
 	}
 	store := livetest.Store(t, f.pool, pgstore.Config{})
-	runner, err := projection.NewRunner(f.pool, store.Log(), projection.Config{}, view)
+	runner, err := projector.NewRunner(f.pool, store.Log(), projection.Config{}, view)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -113,8 +114,8 @@ func TestImportRepeatsNoEffectInHooks(t *testing.T) {
 	source.run(placed("old"), "import", "-", "--run-sagas")
 	livetest.Exec(t, s.pool, `CREATE TABLE public.seen (projection text, id text, replaying boolean)`)
 	inline := mailer("inline", true, new(atomic.Bool))
-	livetest.Check(t, projection.Install(ctx, s.pool, inline))
-	handlers := projection.ForStore(inline)
+	livetest.Check(t, projector.Install(ctx, s.pool, inline))
+	handlers := projector.ForStore(inline)
 	hook := func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 		if err := handlers.Apply(ctx, tx, events); err != nil {
 			return err

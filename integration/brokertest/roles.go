@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/integration"
 	"github.com/daybook-go/daybook/internal/messaging/broker"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
@@ -113,7 +114,7 @@ func runConsumer(ctx context.Context, c Clients, r role, m model, pool *pgxpool.
 	if err != nil {
 		return err
 	}
-	runner, err := projection.NewRunner(pool, stream, projection.Config{Lease: lease, Logger: log}, m.projection())
+	runner, err := projector.NewRunner(pool, stream, projection.Config{Lease: lease, Logger: log}, m.projection())
 	if err != nil {
 		return err
 	}

@@ -13,9 +13,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/projection"
 )
 
 const (
@@ -88,7 +88,7 @@ func Torture(t *testing.T, c Clients, s Server) {
 	}
 	t.Cleanup(w.store.Close)
 	for _, m := range models {
-		if err := projection.Install(t.Context(), w.pool, m.projection()); err != nil {
+		if err := projector.Install(t.Context(), w.pool, m.projection()); err != nil {
 			t.Fatal(err)
 		}
 	}

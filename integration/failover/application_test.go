@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -78,7 +79,7 @@ func newApplication(t *testing.T) *application {
 	}
 	t.Cleanup(func() { check(t, a.broker.Close()) })
 	_, err := a.remote.Exec(t.Context(), "CREATE TABLE received (id text)")
-	check(t, errors.Join(err, projection.Install(t.Context(), a.pool, fromLog, fromTopic)))
+	check(t, errors.Join(err, projector.Install(t.Context(), a.pool, fromLog, fromTopic)))
 	a.start()
 	a.startInbox()
 	return a
@@ -93,9 +94,9 @@ func (a *application) start() {
 	check(a.t, err)
 	a.subscription, err = delivery.NewSubscription(store.Outbox(), a.broker, delivery.SubscriptionConfig{Topic: topic, Group: "views", Logger: a.log})
 	check(a.t, err)
-	logRunner, err := projection.NewRunner(a.pool, store.Log(), projection.Config{Lease: lease, Logger: a.log}, fromLog)
+	logRunner, err := projector.NewRunner(a.pool, store.Log(), projection.Config{Lease: lease, Logger: a.log}, fromLog)
 	check(a.t, err)
-	topicRunner, err := projection.NewRunner(a.pool, a.subscription, projection.Config{Lease: lease, Logger: a.log}, fromTopic)
+	topicRunner, err := projector.NewRunner(a.pool, a.subscription, projection.Config{Lease: lease, Logger: a.log}, fromTopic)
 	check(a.t, err)
 	a.stop = a.run(store.Run, relay.Run, logRunner.Run, topicRunner.Run)
 }

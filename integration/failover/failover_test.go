@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -128,7 +130,7 @@ func TestPointInTimeRecovery(t *testing.T) {
 
 // delayedLog holds back its first page with events until release is closed.
 type delayedLog struct {
-	projection.Source
+	consumer.Source
 	once          sync.Once
 	read, release chan struct{}
 }
@@ -150,9 +152,9 @@ func TestWorkerCannotCommitLostEventsFromMemory(t *testing.T) {
 	a := newApplication(t)
 	standby := a.standby(nil)
 	view := total("delayed")
-	check(t, projection.Install(t.Context(), a.pool, view))
+	check(t, projector.Install(t.Context(), a.pool, view))
 	source := &delayedLog{Source: a.store.Log(), read: make(chan struct{}), release: make(chan struct{})}
-	runner, err := projection.NewRunner(a.pool, source, projection.Config{Lease: time.Hour, Logger: a.log}, view)
+	runner, err := projector.NewRunner(a.pool, source, projection.Config{Lease: time.Hour, Logger: a.log}, view)
 	check(t, err)
 	a.run(runner.Run)
 	a.await(standby, "owner <> '' FROM daybook.segments WHERE consumer = 'delayed'")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/projection"
@@ -27,8 +28,8 @@ func TestDocumentedReaderGrantsSuffice(t *testing.T) {
 	failing := total("failing")
 	failing.Folds = []projection.Fold[string, balance]{projection.On(projection.ByStream,
 		func(balance, projection.Event[deposited]) balance { panic("broken") })}
-	check(t, projection.Install(t.Context(), r.pool, failing))
-	runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1, Logger: slog.New(slog.DiscardHandler)}, failing)
+	check(t, projector.Install(t.Context(), r.pool, failing))
+	runner, err := projector.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1, Logger: slog.New(slog.DiscardHandler)}, failing)
 	check(t, err)
 	livetest.Start(t, runner.Run)
 	primary := r.primary.Load()

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -42,15 +43,15 @@ func newReplicated(t *testing.T) *replicated {
 			func(projection.Event[deposited]) (string, time.Time) { return "all", time.Unix(1e9, 0) },
 			func(b balance, e projection.Event[deposited]) (balance, error) { return b.evolve(e.Payload), nil })},
 	})
-	check(t, projection.Install(t.Context(), r.pool, r.async, r.inline, r.window))
+	check(t, projector.Install(t.Context(), r.pool, r.async, r.inline, r.window))
 	r.start(r.async, r.window)
 	return r
 }
 
 func (r *replicated) start(views ...projection.Definition) {
 	log := slog.New(slog.DiscardHandler)
-	r.store = livetest.Store(r.t, r.pool, pgstore.Config{Inline: projection.ForStore(r.inline), Logger: log})
-	runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Lease: lease, Logger: log}, views...)
+	r.store = livetest.Store(r.t, r.pool, pgstore.Config{Inline: projector.ForStore(r.inline), Logger: log})
+	runner, err := projector.NewRunner(r.pool, r.store.Log(), projection.Config{Lease: lease, Logger: log}, views...)
 	check(r.t, err)
 	r.stop = livetest.Start(r.t, runner.Run)
 }
@@ -217,7 +218,7 @@ func TestStandbyWaitsForReplay(t *testing.T) {
 	added, next := total("added"), total("async")
 	next.Version = 2
 	r.stop()
-	check(t, projection.Install(t.Context(), r.pool, added, next))
+	check(t, projector.Install(t.Context(), r.pool, added, next))
 	r.async = next
 	r.start(added, next, r.window)
 	r.await(standby, "pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()")
@@ -245,8 +246,8 @@ func TestStandbyWaitsForCommitsOutOfOrder(t *testing.T) {
 		Folds: []projection.Fold[string, balance]{projection.On(projection.ByStream,
 			func(b balance, e projection.Event[deposited]) balance { return b.evolve(e.Payload) })},
 	}}
-	check(t, projection.Install(t.Context(), r.pool, r.inline))
-	r.store = livetest.Store(t, r.pool, pgstore.Config{Inline: projection.ForStore(r.inline)})
+	check(t, projector.Install(t.Context(), r.pool, r.inline))
+	r.store = livetest.Store(t, r.pool, pgstore.Config{Inline: projector.ForStore(r.inline)})
 	standby := r.standby(nil)
 	tx, err := r.pool.Begin(t.Context())
 	check(t, err)

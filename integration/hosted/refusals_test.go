@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -67,7 +68,7 @@ func TestRefusedDiagnosticsStopNoWork(t *testing.T) {
 			if n := strings.Count(h.log.String(), "pg_stat_activity"); n != 1 {
 				t.Errorf("the log names the refusal %d times:\n%s", n, &h.log)
 			}
-			err = projection.Install(t.Context(), pool, receipts(2, "DELETE FROM receipts WHERE id = '1'"))
+			err = projector.Install(t.Context(), pool, receipts(2, "DELETE FROM receipts WHERE id = '1'"))
 			apptest.WantError(t, err, "cannot be checked", "declare Tables")
 			h.wantDeletionToAwaitTransaction(app, pool)
 

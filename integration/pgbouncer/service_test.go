@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -142,8 +143,8 @@ func testViews(s service) {
 	view := projection.View[string, int64]{Name: "balances", Version: 1, Events: events, Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(sum int64, e projection.Event[deposited]) int64 { return sum + e.Payload.Cents }),
 	}}
-	check(s.T, projection.Install(s.Context(), s.pool, view))
-	runner, err := projection.NewRunner(s.pool, s.store.Log(), projection.Config{}, view)
+	check(s.T, projector.Install(s.Context(), s.pool, view))
+	runner, err := projector.NewRunner(s.pool, s.store.Log(), projection.Config{}, view)
 	check(s.T, err)
 	background(s.T, runner.Run)
 	var writers errgroup.Group
@@ -170,8 +171,8 @@ func testProjection(s service) {
 				return record(ctx, tx, e.Stream, e.Version)
 			}),
 		}}
-		check(s.T, projection.Install(s.Context(), s.pool, p))
-		runner, err := projection.NewRunner(s.pool, s.store.Log(), projection.Config{Attempts: 1}, p)
+		check(s.T, projector.Install(s.Context(), s.pool, p))
+		runner, err := projector.NewRunner(s.pool, s.store.Log(), projection.Config{Attempts: 1}, p)
 		check(s.T, err)
 		background(s.T, runner.Run)
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -36,7 +37,7 @@ func In(stream string, events ...any) Events { return Events{stream, events} }
 // Fold applies the events to v in memory and returns the resulting rows.
 func Fold[K comparable, S any](t testing.TB, v projection.View[K, S], events ...Events) map[K]S {
 	t.Helper()
-	if _, err := projection.Inspect(v); err != nil {
+	if _, err := projector.Inspect(v); err != nil {
 		t.Fatal(err)
 	}
 	var h history
@@ -71,7 +72,7 @@ type Scenario[K comparable, S any] struct {
 // For installs v and returns a scenario for it. The database must be migrated and must not be shared with other tests.
 func For[K comparable, S any](t testing.TB, pool *pgxpool.Pool, v projection.View[K, S]) *Scenario[K, S] {
 	t.Helper()
-	if err := projection.Install(t.Context(), pool, v); err != nil {
+	if err := projector.Install(t.Context(), pool, v); err != nil {
 		t.Fatal(err)
 	}
 	return &Scenario[K, S]{t: t, pool: pool, view: v}
@@ -108,7 +109,7 @@ func (s *Scenario[K, S]) Then(want map[K]S) *Scenario[K, S] {
 // apply runs the view until it has applied all events or has stopped.
 func (s *Scenario[K, S]) apply() error {
 	end := make(chan struct{}, 1)
-	r, err := projection.NewRunner(s.pool, source{&s.h, end}, projection.Config{Attempts: 1, OnFailure: projection.Stop}, s.view)
+	r, err := projector.NewRunner(s.pool, source{&s.h, end}, projection.Config{Attempts: 1, OnFailure: projection.Stop}, s.view)
 	if err != nil {
 		return err
 	}
@@ -124,7 +125,7 @@ func (s *Scenario[K, S]) apply() error {
 	return err
 }
 
-func (s *Scenario[K, S]) awaitCatchUp(ctx context.Context, r *projection.Runner, end <-chan struct{}, done chan error) error {
+func (s *Scenario[K, S]) awaitCatchUp(ctx context.Context, r projector.Runner, end <-chan struct{}, done chan error) error {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
 	for {
@@ -199,7 +200,7 @@ func (h *history) add(t testing.TB, catalog *eventstore.Catalog, events Events) 
 	}
 }
 
-// source is the [projection.Source] of a history. It signals on end when the runner has read all events.
+// source is the [consumer.Source] of a history. It signals on end when the runner has read all events.
 type source struct {
 	h   *history
 	end chan<- struct{}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/projectiontest"
@@ -66,7 +67,7 @@ func TestStateViewCombinesFolds(t *testing.T) {
 			if got := projectiontest.Fold(t, c.view, given...); !maps.Equal(got, map[string]string{"1": c.row}) {
 				t.Errorf("the rows are %q, want only %q", got, c.row)
 			}
-			subject, err := projection.Inspect(c.view)
+			subject, err := projector.Inspect(c.view)
 			merged := subject.Keys.Merged(viewcheck.Sources{"typed": {"letter", "memo"}, "signed": {"deed"}})
 			if err != nil || strings.Join(merged, " ") != c.merged {
 				t.Errorf("the merged categories are %q (error %v), want %q", merged, err, c.merged)
@@ -111,7 +112,7 @@ func TestStateViewRefusesInvalidDefinitions(t *testing.T) {
 		"nil fold":          {viewOfFolds(nil, projection.OnAll[string](deeds, nil)), "Folds[0]", "a function"},
 		"other catalog":     {viewOfFolds(eventstore.NewCatalog(eventstore.TypeOf[signed]("typed")), projection.StateOf(letters)), "disagree", "its own name"},
 	} {
-		_, err := projection.Inspect(c.view)
+		_, err := projector.Inspect(c.view)
 		if err == nil || !strings.Contains(err.Error(), c.cause) || !strings.Contains(err.Error(), c.remedy) {
 			t.Errorf("%s: got the error %v, want one with %q and %q", name, err, c.cause, c.remedy)
 		}

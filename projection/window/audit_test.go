@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -27,10 +28,10 @@ func TestAuditComparesWindowsWithARecount(t *testing.T) {
 		}
 		same.Windows, changed.Windows = windows, windows
 		changed.Folds = folding(name, func(n int, _ click) (int, error) { return n + 2, nil }).Folds
-		livetest.Check(t, projection.Install(w.ctx, w.pool, window.New(same)))
+		livetest.Check(t, projector.Install(w.ctx, w.pool, window.New(same)))
 		livetest.Check(t, w.runner(projection.Config{}, window.New(same)).CatchUp(w.ctx, token))
 		for want, cfg := range []window.Config[int]{same, changed} {
-			subject, err := projection.Inspect(window.New(cfg))
+			subject, err := projector.Inspect(window.New(cfg))
 			livetest.Check(t, err)
 			found, err := new(viewcheck.Audits).Run(w.ctx, viewcheck.Log{Pool: w.pool, SafeHead: w.store.SafeHead}, []viewcheck.Subject{subject})
 			livetest.Check(t, err)
@@ -68,8 +69,8 @@ func TestEarlierWindowIsRebuiltOrFrozen(t *testing.T) {
 
 			cfg.Late = c.rule
 			view := window.New(cfg)
-			livetest.Check(t, projection.Install(w.ctx, w.pool, view))
-			subject, err := projection.Inspect(view)
+			livetest.Check(t, projector.Install(w.ctx, w.pool, view))
+			subject, err := projector.Inspect(view)
 			livetest.Check(t, err)
 			found, err := new(viewcheck.Audits).Run(w.ctx, viewcheck.Log{Pool: w.pool, SafeHead: w.store.SafeHead}, []viewcheck.Subject{subject})
 			livetest.Check(t, err)
@@ -87,7 +88,7 @@ func TestEarlierWindowIsRebuiltOrFrozen(t *testing.T) {
 			expect(t, "messages", w.messages("sales"), "0=1")
 
 			cfg.Late = window.CountLate + window.Freeze - c.rule
-			_, refused := errors.AsType[*projection.ShapeError](projection.Install(w.ctx, w.pool, window.New(cfg)))
+			_, refused := errors.AsType[*projection.ShapeError](projector.Install(w.ctx, w.pool, window.New(cfg)))
 			expect(t, "the other rule is refused", refused, true)
 		})
 	}

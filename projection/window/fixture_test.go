@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -107,7 +108,7 @@ type fixture struct {
 func newFixture(t *testing.T, views ...projection.Definition) *fixture {
 	t.Helper()
 	w := openFixture(t, pgtest.New(t))
-	livetest.Check(t, projection.Install(w.ctx, w.pool, views...))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, views...))
 	return w
 }
 
@@ -117,10 +118,10 @@ func openFixture(t *testing.T, pool *pgxpool.Pool) *fixture {
 	return &fixture{t, ctx, pool, livetest.Store(t, pool, pgstore.Config{})}
 }
 
-func (w *fixture) runner(cfg projection.Config, views ...projection.Definition) *projection.Runner {
+func (w *fixture) runner(cfg projection.Config, views ...projection.Definition) projector.Runner {
 	w.t.Helper()
 	cfg.Logger = slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	r, err := projection.NewRunner(w.pool, w.store.Log(), cfg, views...)
+	r, err := projector.NewRunner(w.pool, w.store.Log(), cfg, views...)
 	livetest.Check(w.t, err)
 	return r
 }

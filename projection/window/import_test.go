@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -146,7 +147,7 @@ func TestSwitchDuringAFiringByAnImportRepeatsNoCallback(t *testing.T) {
 	cfg := publishingClicks(nil)
 	cfg.Version = 2
 	v2 := window.New(cfg)
-	livetest.Check(t, projection.Install(w.ctx, w.pool, v2))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, v2))
 	w.start(projection.Config{}, v2)
 	livetest.Until(t, w.pool, "the switch", "SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2")
 	livetest.Until(t, w.pool, "the events are applied", "SELECT value = 2 FROM readmodels.clicks WHERE key = 'next'")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -32,7 +33,7 @@ func runUntilKilled(ctx context.Context, w livetest.Worker) error {
 		reach("enqueued")
 		return nil
 	})
-	r, err := projection.NewRunner(w.Pool, w.Store.Log(), projection.Config{Lease: w.Lease, BatchSize: w.BatchSize}, v)
+	r, err := projector.NewRunner(w.Pool, w.Store.Log(), projection.Config{Lease: w.Lease, BatchSize: w.BatchSize}, v)
 	if err != nil {
 		return err
 	}
@@ -161,7 +162,7 @@ func TestSwitchDuringAFiringRepeatsNoCallback(t *testing.T) {
 	cfg := publishing("clicks", nil)
 	cfg.Version = 2
 	v2 := window.New(cfg)
-	livetest.Check(t, projection.Install(w.ctx, w.pool, v2))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, v2))
 	w.start(projection.Config{}, v2)
 	livetest.Until(t, w.pool, "the switch", "SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2")
 	expect(t, "rows", rowsOf(w, v2, token), "10=2/open")
@@ -192,7 +193,7 @@ func TestOnFireOnceAcrossVersions(t *testing.T) {
 	livetest.Check(t, ops.Rebuild(w.ctx, "clicks"))
 	appendUntil("SELECT count(*) = 1 FROM daybook.projection_versions")
 
-	livetest.Check(t, projection.Install(w.ctx, w.pool, v2))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, v2))
 	w.start(projection.Config{}, v2)
 	appendUntil("SELECT count(*) > 0 FROM clicks_v2.clicks")
 	livetest.Check(t, ops.Switch(w.ctx, "clicks", 2))

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -31,9 +32,9 @@ func TestReadsUseOnlyVersionsWithTheSameWindows(t *testing.T) {
 	w := newFixture(t, v1)
 	w.start(projection.Config{}, v1)
 	token := w.append("a", clicksAt(1, 11)...)
-	livetest.Check(t, projection.Install(w.ctx, w.pool, same))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, same))
 	expect(t, "same windows", rowsOf(w, same, token), "0=1/open 10=1/open")
-	livetest.Check(t, projection.Install(w.ctx, w.pool, wider))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, wider))
 	_, _, err := wider.Find(w.ctx, w.pool, projection.Query{})
 	if _, ok := errors.AsType[*projection.RebuildingError](err); !ok {
 		t.Fatalf("got %v, want a RebuildingError", err)
@@ -53,7 +54,7 @@ func TestFirstBuildInBulk(t *testing.T) {
 	}
 	w.flush(v)
 	token := w.append("a", clicksAt(22, 35)...)
-	livetest.Check(t, projection.Install(w.ctx, w.pool, v))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, v))
 	w.start(projection.Config{}, v)
 	expect(t, "rows", rowsOf(w, v, token), "0=400 10=400 20=401/corrected 30=1/open")
 	expect(t, "late events", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 400)

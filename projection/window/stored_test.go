@@ -12,6 +12,7 @@ import (
 	"github.com/govalues/decimal"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -51,7 +52,7 @@ func checkKnownAnswers(t *testing.T, size int) {
 		for _, cfg := range []window.Config[int]{publishing(c.name, nil), counting(c.name + "_silent")} {
 			cfg.Windows, cfg.Lateness, cfg.Late = c.windows, c.lateness, c.rule
 			v := window.New(cfg)
-			livetest.Check(t, projection.Install(w.ctx, w.pool, v))
+			livetest.Check(t, projector.Install(w.ctx, w.pool, v))
 			token := w.flush(v)
 			stop := w.start(projection.Config{BatchSize: size}, v)
 			expect(t, cfg.Name+" rows", rowsOf(w, v, token), c.rows)
@@ -79,7 +80,7 @@ func TestStoredStateIgnoresBatchBoundaries(t *testing.T) {
 			cfg := frozen(publishing(fmt.Sprintf("k%d_%d", kind, size), nil))
 			cfg.Windows, cfg.Lateness, cfg.Segments = windows, 5*time.Second, 2
 			v := window.New(cfg)
-			livetest.Check(t, projection.Install(w.ctx, w.pool, v))
+			livetest.Check(t, projector.Install(w.ctx, w.pool, v))
 			livetest.Check(t, w.runner(projection.Config{BatchSize: size, Timeout: livetest.Timeout}, v).CatchUp(w.ctx, w.flush(v)))
 			rows, _, rowsErr := v.Find(w.ctx, w.pool, projection.Query{Limit: 10_000})
 			late, _, lateErr := v.Late(w.ctx, w.pool, projection.Query{Limit: 10_000})
@@ -97,7 +98,7 @@ func TestTokensFlushAndAdvanceUnderTheRuntimeRole(t *testing.T) {
 	v := window.New(publishing("clicks", nil))
 	owner := newFixture(t)
 	w := openFixture(t, livetest.RuntimeRole(t, owner.pool, "daybook"))
-	livetest.Check(t, projection.Install(w.ctx, owner.pool, v))
+	livetest.Check(t, projector.Install(w.ctx, owner.pool, v))
 	token := w.append("a", clicksAt(1, 2, 11)...)
 	w.start(projection.Config{}, v)
 	expect(t, "at the token", rowsOf(w, v, token), "0=2/open 10=1/open")
@@ -239,13 +240,13 @@ func TestChangedDefinitionIsRefused(t *testing.T) {
 	size, kind, segments, timing := counting("clicks"), counting("clicks"), counting("clicks"), publishing("clicks", nil)
 	size.Windows, kind.Windows, segments.Segments, timing.Lateness = window.Tumbling(time.Hour), window.Sessions(10*time.Second), 2, time.Hour
 	for i, v := range []projection.Definition{window.New(size), window.New(kind), window.New(segments), window.New(frozen(counting("clicks"))), viewOf[string]("clicks"), viewOf[[]struct{ B int }]("lists")} {
-		for _, err := range []error{projection.Install(w.ctx, w.pool, v), w.runner(projection.Config{}, v).Run(w.ctx)} {
+		for _, err := range []error{projector.Install(w.ctx, w.pool, v), w.runner(projection.Config{}, v).Run(w.ctx)} {
 			if _, ok := errors.AsType[*projection.ShapeError](err); !ok {
 				t.Errorf("change %d: got %v, want a ShapeError", i, err)
 			}
 		}
 	}
-	livetest.Check(t, projection.Install(w.ctx, w.pool, window.New(timing)))
+	livetest.Check(t, projector.Install(w.ctx, w.pool, window.New(timing)))
 	_, _, err := viewOf[int]("absent").Find(w.ctx, w.pool, projection.Query{})
 	if _, ok := errors.AsType[*projection.NotInstalledError](err); !ok {
 		t.Errorf("got %v, want a NotInstalledError", err)
@@ -262,7 +263,7 @@ func TestInvalidViewFailsEveryMethod(t *testing.T) {
 func failsWith[S any](t *testing.T, v *window.View[S], want string) {
 	t.Helper()
 	ctx := t.Context()
-	errs := [7]error{projection.Install(ctx, nil, v)}
+	errs := [7]error{projector.Install(ctx, nil, v)}
 	_, _, errs[1] = v.Find(ctx, nil, projection.Query{})
 	_, _, errs[2] = v.Late(ctx, nil, projection.Query{})
 	_, errs[3] = v.Flush(ctx, nil)

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/projection/extension"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/wire"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -76,7 +77,7 @@ func New[S any](cfg Config[S]) *View[S] {
 			return func(value *S) error { return settle(reflect.ValueOf(value).Elem()) }
 		}
 	}
-	defined := projection.NewExtension(x)
+	defined := projector.NewExtension(x)
 	v.definition, v.reader = defined, defined
 	if err := defined.Err(); err != nil {
 		v.err = fmt.Errorf("window: define %s: %w", v.ConsumerRef(), err)

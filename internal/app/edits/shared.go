@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -106,7 +107,7 @@ func (f follower) difference(ctx context.Context, pool *pgxpool.Pool, n names.Na
 		return fmt.Sprintf("it has version %d, and this program has version %d", max(newest, 1), own), nil
 	}
 	definitions := slices.DeleteFunc(slices.Clone(f.Program.Projections()), func(p projection.Definition) bool { return p.ConsumerRef().Name != n.Name })
-	err := projection.Check(ctx, pool, definitions...)
+	err := projector.Check(ctx, pool, definitions...)
 	if changed, ok := errors.AsType[*projection.ShapeError](err); ok {
 		return fmt.Sprintf("it has %s, and this program has %s", changed.Have, changed.Want), nil
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/losses"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -176,7 +177,7 @@ func testMirrors(f *fixture) {
 	}
 	f.Pool = pgtest.New(f)
 	same := f.install(orders, totals, withMirror("totals"))
-	livetest.Check(f, mirrorOf("totals").Install(f.Context(), f.Pool))
+	livetest.Check(f, projector.InstallMirror(f.Context(), f.Pool, mirrorOf("totals")))
 	f.passes(same, "mirrors")
 	f.raises(f.release(withView(totalsView("other", sum)), withMirror("other")), "mirrors", `"totals" and "other"`)
 }

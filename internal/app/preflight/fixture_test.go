@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
@@ -100,7 +101,7 @@ func newFixture(t *testing.T, pool *pgxpool.Pool) *fixture {
 func (f *fixture) open(inline ...projection.Definition) {
 	cfg := pgstore.Config{Logger: f.log.Logger()}
 	if len(inline) > 0 {
-		cfg.Inline = projection.ForStore(inline...)
+		cfg.Inline = projector.ForStore(inline...)
 	}
 	store, err := pgstore.New(f.Context(), f.Pool, cfg)
 	livetest.Check(f, err)
@@ -125,7 +126,7 @@ func (f *fixture) install(options ...option) *Checker {
 	record, err := c.Migrate(f.Context(), f.Pool)
 	livetest.Check(f, err)
 	livetest.Check(f, program.Tags(f.Pool, "daybook").Install(f.Context()))
-	livetest.Check(f, projection.Install(f.Context(), f.Pool, program.Projections()...))
+	livetest.Check(f, projector.Install(f.Context(), f.Pool, program.Projections()...))
 	livetest.Check(f, program.InstallSagas(f.Context(), f.Pool, "daybook", nil, false))
 	livetest.Check(f, record())
 	return c

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -37,7 +38,7 @@ func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
 		return nil // until an event's rename is declared, its projections would wrongly seem to need a new version
 	}
 	var refused several
-	if mismatches, ok := projection.Check(ctx, in.Pool, in.Program.Projections()...).(interface{ Unwrap() []error }); ok {
+	if mismatches, ok := projector.Check(ctx, in.Pool, in.Program.Projections()...).(interface{ Unwrap() []error }); ok {
 		for _, mismatch := range mismatches.Unwrap() {
 			if errors.As(mismatch, new(*projection.ShapeError)) {
 				refused = append(refused, mismatch)
@@ -53,7 +54,7 @@ func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
 // checkInstalled reports the projections and sagas that Migrate has not installed. It applies to every role: a saga that
 // starts from now would miss the events appended before its installation.
 func checkInstalled(ctx context.Context, in input, _ *outcome) error {
-	errs := []error{projection.Check(ctx, in.Pool, in.Program.Projections()...), in.Program.Tags(in.Pool, in.Schema).CheckInstalled(ctx), missingMirrors(ctx, in)}
+	errs := []error{projector.Check(ctx, in.Pool, in.Program.Projections()...), in.Program.Tags(in.Pool, in.Schema).CheckInstalled(ctx), missingMirrors(ctx, in)}
 	if len(in.Program.Sagas) == 0 {
 		return errors.Join(errs...)
 	}

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/projection/mirror"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/versions"
-	"github.com/daybook-go/daybook/projection"
 )
 
 // checkMirrors refuses a release after which a target would keep rows that no change or erasure reaches. It covers the
@@ -36,7 +36,7 @@ func checkMirrors(ctx context.Context, in input, _ *outcome) error {
 		active, exists := versions.ActiveOf(builds)
 		for _, p := range in.Program.Projections() {
 			if exists && p.ConsumerRef().Name == active.Name {
-				subject, _ := projection.Inspect(p) // the wiring is valid
+				subject, _ := projector.Inspect(p) // the wiring is valid
 				errs = append(errs, versions.CheckMirror(name, active, subject.Declared(in.Tenants)))
 			}
 		}

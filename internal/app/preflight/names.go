@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/flow"
-	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -72,7 +72,7 @@ func (rel Release) eventReaders() map[string]shapecheck.Reader {
 		readers[key] = r
 	}
 	for _, p := range rel.Program.Projections() {
-		subject, _ := projection.Inspect(p)
+		subject, _ := projector.Inspect(p)
 		r := shapecheck.Reader{Kind: "view", Name: p.ConsumerRef().Name, Types: subject.Types}
 		if subject.Table == "" {
 			r.Kind = "projection"
@@ -177,7 +177,7 @@ func (rel Release) Claims() []names.Claim {
 	for _, p := range w.Projections() {
 		var triggers []string
 		if p.Catalog() != nil { // an event table has no catalog; it sends nothing, so it may replace another projection
-			triggers = projection.HandlerTypes(p)
+			triggers = projector.HandlerTypes(p)
 		}
 		add(names.Projection, p.ConsumerRef().Name, triggers...)
 	}

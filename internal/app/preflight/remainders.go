@@ -7,10 +7,10 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/projection"
 )
 
 // checkRemainders lists the registrations that will make an erasure or a deletion return an error. It refuses those that a
@@ -65,7 +65,7 @@ func impliedRemainders(rel Release) (found []Finding) {
 		add(deletionUnchecked, consumer, place, "delete the data there yourself")
 	}
 	for _, p := range rel.Program.Projections() {
-		s, _ := projection.Inspect(p) // the wiring is valid
+		s, _ := projector.Inspect(p) // the wiring is valid
 		b := s.Declared(rel.Tenants)
 		if s.Erasure == versions.EraseExceptEffects {
 			outside(b.Name, fmt.Sprintf("what OnFire of window %q writes", b.Name))

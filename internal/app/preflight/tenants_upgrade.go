@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/versions"
-	"github.com/daybook-go/daybook/projection"
 )
 
 // sqlConverted is the entry of Config.Accept with which a program says that its reads name their tenant.
@@ -24,7 +24,7 @@ func checkTenantSQL(ctx context.Context, in input, _ *outcome) error {
 	}
 	var open several
 	for _, p := range in.Program.Projections() {
-		if err := projection.CheckTenants(ctx, in.Pool, p, upgrades); err != nil {
+		if err := projector.CheckTenants(ctx, in.Pool, p, upgrades); err != nil {
 			open = append(open, err)
 		}
 	}

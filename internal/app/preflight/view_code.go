@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/store/development"
@@ -165,7 +166,7 @@ func explainOtherRows(ctx context.Context, in input, s viewcheck.Subject, verdic
 
 // checkShapeOf returns the [*projection.ShapeError] of s, or nil.
 func checkShapeOf(ctx context.Context, in input, s viewcheck.Subject) error {
-	if reshaped, ok := errors.AsType[*projection.ShapeError](projection.Check(ctx, in.Pool, definitionOf(in.Program.Projections(), s))); ok {
+	if reshaped, ok := errors.AsType[*projection.ShapeError](projector.Check(ctx, in.Pool, definitionOf(in.Program.Projections(), s))); ok {
 		return reshaped
 	}
 	return nil

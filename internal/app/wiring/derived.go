@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
 	"github.com/daybook-go/daybook/internal/projection/eventtable"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/projection"
@@ -18,7 +19,7 @@ import (
 // InspectAll returns the untyped forms of projections.
 func InspectAll(projections []projection.Definition) (subjects []viewcheck.Subject, err error) {
 	for _, p := range projections {
-		s, err := projection.Inspect(p)
+		s, err := projector.Inspect(p)
 		if err != nil {
 			return nil, err
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/internal/projection/mirror"
-	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 )
 
 // CheckMirrors returns the mistakes of mirrors that a projection.Runner cannot see.
@@ -25,7 +25,7 @@ func (w *Program) CheckMirrors(onShard bool) error {
 			if !onShard || p.ConsumerRef() != view {
 				continue
 			}
-			if subject, err := projection.Inspect(p); err == nil && !subject.Declared(true).MirrorTable().PerTenant {
+			if subject, err := projector.Inspect(p); err == nil && !subject.Declared(true).MirrorTable().PerTenant {
 				errs = append(errs, fmt.Errorf("mirror %q: its view %s is Global, so the shards would overwrite each other's rows: mirror a view without Global", m.Name(), view))
 			}
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -388,7 +389,7 @@ func TestUndoWhileAViewStartsAgain(t *testing.T) {
 	f.wantTexts(t, "the discard", "s1", "first")
 	livetest.Check(t, f.projections("s1").Pause(t.Context(), "threads", 1))
 	livetest.Exec(t, f.pools["s1"], "DROP TABLE readmodels.threads_v1 CASCADE")
-	livetest.Check(t, projection.Install(t.Context(), f.pools["s1"], f.view))
+	livetest.Check(t, projector.Install(t.Context(), f.pools["s1"], f.view))
 
 	apptest.WantError(t, f.letters(t).Undo(t.Context(), letter, discardBy), "caught up")
 	livetest.Check(t, f.projections("s1").Resume(t.Context(), "threads", 1))

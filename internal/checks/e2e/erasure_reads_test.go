@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -185,8 +186,8 @@ func TestDeletionReachesWhatHandlersLoadWithoutApp(t *testing.T) {
 		return loaded.State.Email, err
 	})
 	_, err := notes.Handle(ctx, "ann", Jot{emailOf("ann")}.Decide)
-	livetest.Check(t, errors.Join(err, recordVisit(ctx, store, "guest"), projection.Install(ctx, fx.pool, log)))
-	runner, err := projection.NewRunner(fx.pool, store.Log(), projection.Config{}, log)
+	livetest.Check(t, errors.Join(err, recordVisit(ctx, store, "guest"), projector.Install(ctx, fx.pool, log)))
+	runner, err := projector.NewRunner(fx.pool, store.Log(), projection.Config{}, log)
 	livetest.Check(t, err)
 	livetest.Start(t, runner.Run)
 	livetest.Until(t, fx.pool, "the guest is handled", "SELECT EXISTS (TABLE copied_v1.copied)")

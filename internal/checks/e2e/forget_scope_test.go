@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -113,8 +114,8 @@ func TestForgetRebuildsProjectionsOfATopic(t *testing.T) {
 			topic, err := delivery.NewSubscription(livetest.Engine(store).Outbox(), channel, cfg)
 			livetest.Check(t, err)
 			projections := []projection.Definition{cardView("async", 1, false), mailingList("called", true, true), mailingList("rebuilt", true, false)}
-			livetest.Check(t, projection.Install(t.Context(), fx.pool, projections...))
-			runner, err := projection.NewRunner(fx.pool, topic, projection.Config{}, projections...)
+			livetest.Check(t, projector.Install(t.Context(), fx.pool, projections...))
+			runner, err := projector.NewRunner(fx.pool, topic, projection.Config{}, projections...)
 			livetest.Check(t, err)
 			livetest.Start(t, runner.Run)
 			fx.enrol(app, "ann", "bob")

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -187,7 +188,7 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 	})
 	run("nothing to wait for", func(t *testing.T, client apiClient) {
 		other := pgtest.New(t)
-		livetest.Check(t, projection.Install(t.Context(), other, view))
+		livetest.Check(t, projector.Install(t.Context(), other, view))
 		var kept context.Context
 		client.query("/other-store", func(ctx context.Context, _ *http.Request) (any, error) { return view.Count(ctx, other, priced) })
 		client.query("/inline", func(ctx context.Context, _ *http.Request) (any, error) { return inline.Get(ctx, pool, "1") })

@@ -16,10 +16,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
@@ -132,7 +134,7 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 		agrees("admin.Status", b.Name, stored(b.Version, b.Role == "shadow"), got)
 	}
 
-	runner, err := projection.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{}, orders, audit)
+	runner, err := projector.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{}, orders, audit)
 	livetest.Check(t, err)
 	lags, err := runner.Lag(ctx)
 	if err != nil || len(lags) != 2 {
@@ -159,7 +161,7 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 	if err != nil || len(blocked) != 1 || blocked[0].Consumer != "audit" || blocked[0].Parked != 1 {
 		t.Fatalf("got the blocked keys %+v, want one of audit: %v", blocked, err)
 	}
-	if !slices.ContainsFunc(lags, func(l projection.Lag) bool { return l.Oldest.Equal(blocked[0].Oldest) }) {
+	if !slices.ContainsFunc(lags, func(l progress.ProjectionLag) bool { return l.Oldest.Equal(blocked[0].Oldest) }) {
 		t.Errorf("got the lags %+v, want a key that is blocked since %v", lags, blocked[0].Oldest)
 	}
 	apptest.WantError(t, apptest.WaitIdle(t, app), `projection "audit" failed at "order.placed"`, "daybook deadletter redrive")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -24,8 +25,8 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 		}}
 	}
 	catchUp := func(r *receiptFixture, p projection.Projection, token eventstore.Token) error {
-		livetest.Check(r.t, projection.Install(r.t.Context(), r.pool, p))
-		runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1}, p)
+		livetest.Check(r.t, projector.Install(r.t.Context(), r.pool, p))
+		runner, err := projector.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1}, p)
 		livetest.Check(r.t, err)
 		return runner.CatchUp(r.t.Context(), token)
 	}

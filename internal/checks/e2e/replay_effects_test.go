@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -93,8 +94,8 @@ func (r *receiptFixture) deploy(version int, broken func(id string) bool) (stop 
 			return r.emit(ctx, tx, fmt.Sprintf("%s.%d", e.Stream.ID, e.Version))
 		})},
 	}
-	livetest.Check(r.t, projection.Install(r.t.Context(), r.pool, p))
-	runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1}, p)
+	livetest.Check(r.t, projector.Install(r.t.Context(), r.pool, p))
+	runner, err := projector.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1}, p)
 	livetest.Check(r.t, err)
 	return livetest.Start(r.t, runner.Run)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -194,8 +195,8 @@ func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
 	old := finePaid[paidAmount]()
 	f.deploy(old)
 	total := fineTotal(old, func(p paidAmount) int64 { return p.Amount })
-	livetest.Check(t, projection.Install(t.Context(), f.pool, total))
-	runner, err := projection.NewRunner(f.pool, f.store.Log(), projection.Config{}, total)
+	livetest.Check(t, projector.Install(t.Context(), f.pool, total))
+	runner, err := projector.NewRunner(f.pool, f.store.Log(), projection.Config{}, total)
 	livetest.Check(t, err)
 	stop := livetest.Start(t, runner.Run)
 	livetest.Until(t, f.pool, "the old release runs", "SELECT bool_or(owner <> '') FROM daybook.segments")

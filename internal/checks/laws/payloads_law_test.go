@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -62,22 +63,22 @@ func (p payloadProgram) run(t *testing.T) {
 	store, err := app.Open(t.Context())
 	livetest.Check(t, err)
 	var poisonous atomic.Bool
-	livetest.Check(t, projection.Install(t.Context(), pool, p.definitions(1, &poisonous)...))
+	livetest.Check(t, projector.Install(t.Context(), pool, p.definitions(1, &poisonous)...))
 	if p.Tenants {
 		apptest.AddTenant(t, app, "acme")
 		apptest.AddTenant(t, app, "zeta")
 	}
 	pause, end := p.store(t, store, pool)
 	views, batches := p.definitions(2, &poisonous), &payloadBatches{}
-	livetest.Check(t, projection.Install(t.Context(), pool, views...))
+	livetest.Check(t, projector.Install(t.Context(), pool, views...))
 	for _, v := range p.Views {
 		livetest.Exec(t, pool, "INSERT INTO daybook.discards SELECT $1, 2, id, stream_id, version, tenant FROM daybook.events WHERE position = $2", v.Name, v.Discard)
 		if v.PoisonAt != 0 {
 			batches.poisoned = append(batches.poisoned, v.Name)
 		}
 	}
-	newRunner := func() *projection.Runner {
-		runner, err := projection.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{
+	newRunner := func() projector.Runner {
+		runner, err := projector.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{
 			BatchSize: p.BatchSize, Observer: batches, Attempts: 1000, RetryBase: 50 * time.Millisecond, RetryCap: 200 * time.Millisecond,
 			Classify: func(error) eventstore.FailureKind { return eventstore.Transient },
 		}, views...)

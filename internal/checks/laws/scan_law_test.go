@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -67,14 +68,14 @@ func (p scanProgram) run(t *testing.T) {
 	livetest.Check(t, err)
 	var healed atomic.Bool
 	start := p.newStart(t.Context())
-	livetest.Check(t, projection.Install(t.Context(), pool, p.definitions(1, start, &healed)...))
+	livetest.Check(t, projector.Install(t.Context(), pool, p.definitions(1, start, &healed)...))
 	if p.Tenants {
 		apptest.AddTenant(t, app, "acme")
 		apptest.AddTenant(t, app, "zeta")
 	}
 	end := p.store(t, store)
 	views := p.definitions(2, start, &healed)
-	livetest.Check(t, projection.Install(t.Context(), pool, views...))
+	livetest.Check(t, projector.Install(t.Context(), pool, views...))
 	for _, v := range p.Views {
 		livetest.Exec(t, pool, "ALTER TABLE readmodels."+v.Name+"_v2 ADD CHECK (events >= 0)")
 		if v.Unique {
@@ -86,7 +87,7 @@ func (p scanProgram) run(t *testing.T) {
 	}
 
 	commits := &scanCommits{Observer: start, ends: map[string][]int64{}}
-	runner, err := projection.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{
+	runner, err := projector.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{
 		BatchSize: p.BatchSize, Observer: commits, Attempts: 1000, RetryBase: 50 * time.Millisecond, RetryCap: 200 * time.Millisecond,
 		Classify: func(error) eventstore.FailureKind { return eventstore.Transient },
 	}, views...)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -29,7 +30,7 @@ func TestVersionSwitchesWhileABacklogDrains(t *testing.T) {
 
 	store, err := app.Open(t.Context())
 	livetest.Check(t, err)
-	runner, err := projection.NewRunner(f.pool, livetest.Engine(store).Log(), projection.Config{}, journal)
+	runner, err := projector.NewRunner(f.pool, livetest.Engine(store).Log(), projection.Config{}, journal)
 	livetest.Check(t, err)
 	lags, err := runner.Lag(t.Context())
 	if err != nil || lags[0].Behind < int64(burst/2) || lags[0].Age <= 0 {

@@ -10,8 +10,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -114,7 +116,7 @@ func TestAnErasureFinishesAShadowThatAloneIsMarked(t *testing.T) {
 }
 
 // withoutCash stands for a topic that lacks a category.
-type withoutCash struct{ projection.Source }
+type withoutCash struct{ consumer.Source }
 
 func (withoutCash) Carries() string { return registry.TopicSource("cards") }
 
@@ -135,8 +137,8 @@ func TestAScopeDoesNotBypassATopic(t *testing.T) {
 	store, err := w.app.Open(ctx)
 	livetest.Check(t, err)
 	view := scopeView("cards", projection.On(projection.ByStream, w.unordered))
-	livetest.Check(t, projection.Install(ctx, w.pool, view))
-	runner, err := projection.NewRunner(w.pool, withoutCash{livetest.Engine(store).Log()}, projection.Config{}, view)
+	livetest.Check(t, projector.Install(ctx, w.pool, view))
+	runner, err := projector.NewRunner(w.pool, withoutCash{livetest.Engine(store).Log()}, projection.Config{}, view)
 	livetest.Check(t, err)
 	livetest.Start(t, runner.Run)
 	livetest.Until(t, w.pool, "the view has its row", "SELECT count(*) = 1 FROM readmodels.cards_v1")

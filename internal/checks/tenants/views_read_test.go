@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -146,9 +147,9 @@ func TestViewsSeparateTenants(t *testing.T) {
 		v := projection.View[string, row]{Name: "own", Version: 1, Events: apptest.Events, Folds: []projection.Fold[string, row]{
 			projection.On(projection.ByStream, func(r row, _ projection.Event[apptest.Placed]) row { return r }),
 		}}
-		apptest.WantError(t, projection.Install(t.Context(), pool, v), "row.Tenant", "set Global")
+		apptest.WantError(t, projector.Install(t.Context(), pool, v), "row.Tenant", "set Global")
 		v.Global = true
-		livetest.Check(t, projection.Install(t.Context(), pool, v))
+		livetest.Check(t, projector.Install(t.Context(), pool, v))
 		_, err := v.Get(t.Context(), pool, "42", projection.Lenient())
 		wantIs(t, err, projection.ErrNotFound)
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -179,7 +180,7 @@ func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 		Name: f.views[typ], Version: 1, Events: ticks, Inline: true,
 		Folds: []projection.Fold[string, T]{projection.On(projection.ByStream, func(T, projection.Event[tick]) T { return v })},
 	}
-	if err := projection.Install(ctx, f.pool, view); err != nil {
+	if err := projector.Install(ctx, f.pool, view); err != nil {
 		return got, err
 	}
 	data, err := ticks.Encode(tick{})
@@ -189,7 +190,7 @@ func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 	if err != nil {
 		return got, err
 	}
-	store, err := pgstore.New(ctx, f.pool, pgstore.Config{Inline: projection.ForStore(view)})
+	store, err := pgstore.New(ctx, f.pool, pgstore.Config{Inline: projector.ForStore(view)})
 	f.must(err)
 	defer store.Close()
 	_, err = store.Append(ctx, eventstore.To(e.Stream, eventstore.AnyVersion, data))

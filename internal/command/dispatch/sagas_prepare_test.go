@@ -57,7 +57,7 @@ func TestSagaSenderKnowsItsCommands(t *testing.T) {
 		t.Error(err)
 	}
 	type late struct{ N int }
-	if err := f.sender.Knows(reflect.TypeFor[late]()); !errors.Is(err, bus.ErrUnknownCommand) || !strings.Contains(err.Error(), "commands.late: register one with bus.Handle") {
+	if err := f.sender.Knows(reflect.TypeFor[late]()); !errors.Is(err, bus.ErrUnknownCommand) || !strings.Contains(err.Error(), "dispatch.late: register one with bus.Handle") {
 		t.Errorf("got %v, want ErrUnknownCommand with a remedy", err)
 	}
 	if err := f.sender.Knows(reflect.TypeFor[*add]()); !errors.Is(err, bus.ErrUnknownCommand) || !strings.Contains(err.Error(), "not a pointer") {

@@ -92,7 +92,7 @@ func TestMarkerOfAStreamWithoutKey(t *testing.T) {
 // The example marker in docs/format.md matches the encoder's output.
 func TestFormatPageShowsAMarker(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../docs/format.md")
+	page, err := os.ReadFile("../../../docs/format.md")
 	if err != nil {
 		t.Fatal(err)
 	}

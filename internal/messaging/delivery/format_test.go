@@ -67,7 +67,7 @@ func TestFormatPageNamesTheHeaders(t *testing.T) {
 
 func formatPage(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/format.md")
+	text, err := os.ReadFile("../../../docs/format.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -90,14 +91,14 @@ func TestRejectedMessageBlocksOnlyItsKey(t *testing.T) {
 			return nil
 		})},
 	}
-	if err := projection.Install(t.Context(), w.pool, numbers); err != nil {
+	if err := projector.Install(t.Context(), w.pool, numbers); err != nil {
 		t.Fatal(err)
 	}
 	s, err := NewSubscription(w.store.Outbox(), channel, SubscriptionConfig{Topic: "events", Group: "numbers"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	runner, err := projection.NewRunner(w.pool, s, projection.Config{}, numbers)
+	runner, err := projector.NewRunner(w.pool, s, projection.Config{}, numbers)
 	if err != nil {
 		t.Fatal(err)
 	}

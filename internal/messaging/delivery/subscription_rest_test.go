@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -52,8 +53,8 @@ func TestSubscribedViewAndItsRelayCommitOnDemand(t *testing.T) {
 	livetest.Check(t, err)
 	sub, err := delivery.NewSubscription(store.Outbox(), broker, delivery.SubscriptionConfig{Topic: "counts", Group: "test", Silence: time.Hour})
 	livetest.Check(t, err)
-	livetest.Check(t, projection.Install(t.Context(), pool, view))
-	runner, err := projection.NewRunner(pool, sub, projection.Config{}, view)
+	livetest.Check(t, projector.Install(t.Context(), pool, view))
+	runner, err := projector.NewRunner(pool, sub, projection.Config{}, view)
 	livetest.Check(t, err)
 	livetest.Start(t, store.Run)
 	livetest.Start(t, relay.Run)

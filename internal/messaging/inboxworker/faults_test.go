@@ -135,7 +135,7 @@ func TestPanicStackIsLogged(t *testing.T) {
 	fx.broker.send(fx.pub.next(1).event())
 	fx.eventually("the key is parked", func() bool { return strings.Contains(l.String(), "partition key parked") })
 	text := l.String()
-	if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "inbox.panicWithSecret") != 1 || !strings.Contains(text, "level=ERROR") {
+	if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "inboxworker.panicWithSecret") != 1 || !strings.Contains(text, "level=ERROR") {
 		t.Errorf("want one error record with the stack trace, got %s", text)
 	}
 	if strings.Contains(text, "hunter2") {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/projection/mirror"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -100,7 +101,7 @@ func TestMigrateRefusesWhatAMirrorCannotFollow(t *testing.T) {
 	} {
 		apptest.WantError(t, app.Migrate(s.ctx), want)
 	}
-	apptest.WantError(t, projection.Install(s.ctx, s.pool, byLength(2)), `mirror "search"`, "daybook retire search")
+	apptest.WantError(t, projector.Install(s.ctx, s.pool, byLength(2)), `mirror "search"`, "daybook retire search")
 	if n := livetest.QueryValue[int](t, s.pool, "SELECT count(*) FROM daybook.projection_versions"); n != 1 {
 		t.Errorf("the refused releases have left %d versions", n-1)
 	}

@@ -75,7 +75,7 @@ func TestInstall(t *testing.T) {
 		t.Errorf("got consumers %s, want one for events and one for replies", got)
 	}
 	empty := pgtest.Empty(t)
-	wantNotInstalled(install(t.Context(), empty, script(1)), "daybook migrate")
+	wantNotInstalled(install(t.Context(), empty, script(1)), "tables are missing")
 	w.exec("UPDATE daybook.consumers SET kind = 'projection'")
 	if err := w.manager(fastConfig(), script(1)).Run(t.Context()); err == nil || !strings.Contains(err.Error(), "another name") {
 		t.Errorf("got %v, want an error about the name conflict", err)

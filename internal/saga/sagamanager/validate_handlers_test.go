@@ -58,8 +58,8 @@ func TestNewReportsMissingHandlers(t *testing.T) {
 	}
 	_, err := newTestManager(&pgxpool.Pool{}, newFakeSender(), knowingSender{newFakeSender(), types[:1]}, Config{}, all...)
 	for _, want := range []string{
-		`define "walk" version 3: step "go": field Undo sends saga.undoStep, which has no handler: register one first with daybook.Command or bus.Handle`,
-		`define "walk" version 3: field Completed sends saga.reportEnd`, `define "remind" version 1: field when sends saga.sendReminder`, `define "react" version 1: field when sends`,
+		`define "walk" version 3: step "go": field Undo sends sagamanager.undoStep, which has no handler: register one first with daybook.Command or bus.Handle`,
+		`define "walk" version 3: field Completed sends sagamanager.reportEnd`, `define "remind" version 1: field when sends sagamanager.sendReminder`, `define "react" version 1: field when sends`,
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)

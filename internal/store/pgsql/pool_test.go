@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -46,7 +47,7 @@ func TestViewsRecoverFromReadOnlyConnections(t *testing.T) {
 		projection.On(projection.ByStream, func(sum int64, e projection.Event[deposited]) int64 { return sum + e.Payload.Cents }),
 	}}
 	ctx, direct := t.Context(), pgtest.New(t)
-	check(t, projection.Install(ctx, direct, view))
+	check(t, projector.Install(ctx, direct, view))
 	store, err := pgstore.New(ctx, direct, pgstore.Config{})
 	check(t, err)
 	t.Cleanup(store.Close)
@@ -56,7 +57,7 @@ func TestViewsRecoverFromReadOnlyConnections(t *testing.T) {
 	check(t, err)
 
 	pool, promoted := demoted(t, direct)
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, view)
+	runner, err := projector.NewRunner(pool, store.Log(), projection.Config{}, view)
 	check(t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- runner.Run(ctx) }()

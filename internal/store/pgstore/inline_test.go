@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/inlining"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -61,8 +62,8 @@ func (b booked) write(t *testing.T) eventstore.Write {
 }
 
 func openInline(t *testing.T, pool *pgxpool.Pool, projections ...projection.Definition) *gatedStore {
-	livetest.Check(t, projection.Install(t.Context(), pool, projections...))
-	return openGated(t, pool, pgstore.Config{MaxConns: 2, Inline: projection.ForStore(projections...)})
+	livetest.Check(t, projector.Install(t.Context(), pool, projections...))
+	return openGated(t, pool, pgstore.Config{MaxConns: 2, Inline: projector.ForStore(projections...)})
 }
 
 // book sends the bookings as one group, and returns their errors.

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -32,11 +33,11 @@ func TestProjectionsBehindATransactionPooler(t *testing.T) {
 	}
 	pool := poolBehindPooler(t, pgtest.New(t), 6, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	store := livetest.Store(t, pool, pgstore.Config{TransactionPooler: true})
-	if err := projection.Install(t.Context(), pool, view); err != nil {
+	if err := projector.Install(t.Context(), pool, view); err != nil {
 		t.Fatal(err)
 	}
 	// The lease is short, so that it is renewed several times on different backends.
-	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{Lease: 300 * time.Millisecond, BatchSize: 3}, view)
+	runner, err := projector.NewRunner(pool, store.Log(), projection.Config{Lease: 300 * time.Millisecond, BatchSize: 3}, view)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
@@ -84,7 +85,7 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 	store := livetest.Store(t, s.pool, pgstore.Config{})
 	relay, err := delivery.NewRelay(s.pool, store.Outbox(), apptest.NewRecorder(), delivery.Config{})
 	livetest.Check(t, err)
-	runner, err := projection.NewRunner(s.pool, store.Log(), projection.Config{}, apptest.StatusView("first"))
+	runner, err := projector.NewRunner(s.pool, store.Log(), projection.Config{}, apptest.StatusView("first"))
 	livetest.Check(t, err)
 	projections, erasures := admin.New(s.pool, ""), erasure.New(s.pool, "")
 	livetest.Check(t, erasures.Start(ctx, erasure.Request{Stream: "order-1", Actor: "ann", Reason: "test"}))
@@ -195,7 +196,7 @@ func TestWaitsAskForProgress(t *testing.T) {
 
 	next := apptest.StatusView("first")
 	next.Version++
-	livetest.Check(t, projection.Install(ctx, s.owner, next))
+	livetest.Check(t, projector.Install(ctx, s.owner, next))
 	for checkpoint, want := range []string{"", "first"} { // only a build that can be switched to needs the active one
 		s.rest(t)
 		livetest.Exec(t, s.owner, "UPDATE daybook.segments SET floor = $1 WHERE consumer = 'first' AND version = 2", checkpoint)
