@@ -28,7 +28,7 @@ func newBusWith(t *testing.T, cfg daybook.Config) (*bus.Bus, *book.Book, daybook
 	t.Helper()
 	app := daybook.New(exampletest.Database(t), cfg)
 	t.Cleanup(app.Close)
-	ledger := book.Register(app)
+	ledger := commands.Aggregates(app)
 	commands.Register(app, ledger)
 	exampletest.Check(t, app.Migrate(t.Context()))
 	return app.Bus(), ledger, app.Store()

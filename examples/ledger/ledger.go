@@ -107,7 +107,7 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 		config.Idempotency = []bus.IdempotentOption{bus.TellIfRunning()}
 	}
 	l.app = daybook.New(pool, config)
-	l.book = book.Register(l.app)
+	l.book = commands.Aggregates(l.app)
 	commands.Register(l.app, l.book)
 	l.app.Project(reports.All()...)
 	l.app.Publish(topic, channel.Publisher)

@@ -14,5 +14,7 @@
 //   - idle: the waiting of WaitIdle.
 //   - carrier: the leases, attempts and cancellation of stored moves.
 //   - inboxguard: keeps a shard's inboxes from storing data of tenants that are elsewhere or deleted.
+//   - instrument: the hooks that telemetry, the console and the test kits attach. It lies below the workers, and has a
+//     rule of its own.
 //   - endings: judging and counting how commands end.
 package app

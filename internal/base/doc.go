@@ -10,5 +10,6 @@
 //   - outage: recognizing a database outage.
 //   - inner: the part of a public type that only Daybook's packages reach.
 //   - finding: the type of a finding.
+//   - ctxvalue: the context values that several layers share. It has a rule of its own.
 //   - control: the names of the events that Daybook itself appends.
 package base

@@ -1,6 +1,6 @@
 // Package command groups the write path: what a command needs between the bus and the store.
 //
-// Package aggregate imports these packages, so they never reach it or pgx.
+// Package aggregate imports these packages, so they never reach it or pgx. The last two lie above it.
 //
 //   - ability: which stores are Daybook's own, and what each can do; the speed-ups that are off.
 //   - conduct: what a bus middleware promises, which decides on private keys and local steps.
@@ -16,4 +16,6 @@
 //   - tokens/wide: the mark that stands for many partitions.
 //   - replaycheck: compares live states with replays, for the test kits and development databases.
 //   - streamfold: folding an aggregate's streams without its Go types, for rehearsals.
+//   - buses: the engine that makes a command bus.
+//   - dispatch: the engine of queued commands, with its parts.
 package command

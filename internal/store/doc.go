@@ -1,7 +1,15 @@
-// Package pg groups the SQL and the use of pgx that several packages share.
+// Package store groups the event store on PostgreSQL, and the SQL and the use of pgx that several packages share.
 //
-// These packages lie below the workers. Of the public packages they import only eventstore.
+// Except for the engine, these packages lie below the workers, and of the public packages they import only eventstore.
 //
+//   - pgstore: the engine of package postgres.
+//   - appendsql: the SQL of appends.
+//   - lockwait: the limit on appends that wait for a lock.
+//   - streamread: reads of streams, which can share a round trip.
+//   - importer: bulk imports.
+//   - eventindex: the optional indexes.
+//   - migrator: running migrations.
+//   - session: the checks of a pool and its sessions.
 //   - pgsql: schema names, SQLSTATE tests, planner settings, connection recovery and intercepting a transaction.
 //   - schema: the inventory of tables; the privileges of a worker.
 //   - privileges: the privileges that Migrate states.
@@ -18,4 +26,4 @@
 //   - blocking: finding the lock or the standby for which a session waits.
 //   - diagnostic: stand-ins for the statistics views and functions that a server refuses.
 //   - development: the mark of a development database.
-package pg
+package store

@@ -1,7 +1,8 @@
 // Package worker groups what background workers share: their life cycle, leases, retries, timers and stored progress.
 //
-// Of the public packages they import only eventstore, and they never import readmodel, dispatch, ops or app.
+// Of the public packages they import only eventstore, and they never import a feature, an engine, ops or app.
 //
+//   - consumer: the batch loop: read, apply and commit, and isolate an event that fails.
 //   - service: the life cycle of workers, their shared pool, handler timeouts, periodic tasks, and the failures that
 //     they wait for.
 //   - registry: SQL for registration, leases, checkpoints and fencing; the kinds of consumer, and their stored names
@@ -25,5 +26,4 @@
 //   - jobtimer: the names of the timers of scheduled jobs.
 //   - staging: what a saga needs to execute local steps.
 //   - sagadrops: the counts of the events that sagas have dropped.
-//   - broker: connecting, timeouts and shutdown for all broker packages.
 package worker

@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
@@ -104,7 +103,7 @@ func TestFaultsHidePrivateData(t *testing.T) {
 			w := &fixture{log: new(safeBuffer)}
 			app := daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler), Middleware: []bus.Middleware{store.failCommands}})
 			t.Cleanup(app.Close)
-			ledger := book.Register(app)
+			ledger := commands.Aggregates(app)
 			commands.Register(app, ledger)
 			w.config = api.Config{
 				Bus: app.Bus(), Book: ledger, Store: store, DB: store,

@@ -44,7 +44,7 @@ type fixture struct {
 func newApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config) (*daybook.App, *book.Book) {
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
-	ledger := book.Register(app)
+	ledger := commands.Aggregates(app)
 	commands.Register(app, ledger)
 	app.Project(reports.All()...)
 	return app, ledger

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/account"
@@ -62,14 +61,6 @@ type options struct{ cacheBytes int }
 // Cached caches recently used accounts, up to the given size in bytes. It helps a process that posts to the same
 // accounts repeatedly.
 func Cached(bytes int) Option { return func(o *options) { o.cacheBytes = bytes } }
-
-// Register adds the ledger's aggregates to app, and returns their Book.
-func Register(app *daybook.App) *Book {
-	return Of(app.Store(),
-		daybook.Aggregate(app, account.Type, app.Snapshots(SnapshotPolicy())),
-		daybook.Aggregate(app, entry.Type),
-		daybook.Aggregate(app, Type))
-}
 
 // New returns a Book on store, such as one in memory. snapshots must belong to the same store. Snapshot failures do not
 // fail commands; logger receives one line when they begin and one when they end. A nil logger means [slog.Default].

@@ -1,7 +1,7 @@
 // Package commands defines the ledger's commands and their handlers. Commands are serializable, so they can be sent over
 // HTTP or through the outbox. Add them to an App with [Register]:
 //
-//	commands.Register(app, book.Register(app))
+//	commands.Register(app, commands.Aggregates(app))
 //	reply, err := app.Bus().Send(ctx, commands.OpenAccount{Name: "assets:cash", NeverBelowZero: true}, bus.WithKey("k1"))
 //
 // # Guarantees

@@ -159,7 +159,7 @@ func TestCheckFindsFaults(t *testing.T) {
 	for text, p := range map[string]listedPackage{
 		"has no layer": {ImportPath: module + "novelty"},
 		"(domain) must not depend on eventstore/postgres (storage)": {ImportPath: module + "aggregate/bus", Deps: []string{module + "eventstore/postgres"}},
-		"(storage) must not depend on outbox (workers)":             {ImportPath: module + "internal/store/importer", Deps: []string{module + "outbox"}},
+		"(storage) must not depend on outbox (workers)":             {ImportPath: module + "internal/store/pgstore", Deps: []string{module + "outbox"}},
 		"(shared) must not depend on the root package":              {ImportPath: module + "internal/novelty", Deps: []string{strings.TrimSuffix(module, "/")}},
 		"must not depend on internal/testkit/pgserver":              {ImportPath: module + "console", Deps: []string{module + "internal/testkit/pgserver"}},
 		"must not import github.com/spf13/cobra":                    {ImportPath: module + "eventstore", Imports: []string{cobra}},

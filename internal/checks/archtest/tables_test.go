@@ -24,7 +24,7 @@ type tableRule struct {
 }
 
 var tableRules = map[string]tableRule{
-	"eventstore/postgres": {
+	"internal/store/pgstore": {
 		reads: "projection_versions queued_commands",
 		// declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline. A new epoch
 		// or timeline runs the trigger hold_tenants, which this check also sees in the other writes of the table store.
@@ -83,13 +83,13 @@ var tableRules = map[string]tableRule{
 	"internal/app/rehearsal":        {reads: "stream_snapshots"},
 	"internal/projection/viewcheck": {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
-	"outbox":                        {reads: "store"},
+	"internal/messaging/delivery":   {reads: "store"},
 	"internal/messaging/messagesql": {
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"internal/command/dispatch/queue": {reads: "operations outbox"},
-	"outbox/commands":                 {reads: "outbox outcomes saga_commands saga_names sagas store"},
+	"internal/command/dispatch":       {reads: "outbox outcomes saga_commands saga_names sagas store"},
 	"outbox/deadletter":               {reads: "letter_actions letters redrive_items redrives saga_names"},
 	"projection":                      {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
 	"internal/projection/watch":       {reads: "consumers parked projection_pending projection_versions segments streams"},
@@ -101,7 +101,21 @@ var tableRules = map[string]tableRule{
 		reads: "consumers outcome_turn saga_commands saga_history sagas segments timers",
 		calls: "turn_outcomes", // simulates the expiry of idempotency keys
 	},
-	"saga/schedule": {reads: "timers"},
+	"internal/saga/scheduler": {reads: "timers"},
+}
+
+// partOf gives the packages that count as another, because they are parts of it.
+var partOf = map[string]string{
+	"eventstore/postgres":             "internal/store/pgstore",
+	"internal/store/appendsql":        "internal/store/pgstore",
+	"internal/store/eventindex":       "internal/store/pgstore",
+	"internal/store/importer":         "internal/store/pgstore",
+	"internal/store/migrator":         "internal/store/pgstore",
+	"internal/store/streamread":       "internal/store/pgstore",
+	"internal/command/dispatch/keyed": "internal/command/dispatch",
+	"outbox/inbox":                    "internal/messaging/inboxworker",
+	"saga/schedule":                   "internal/saga/scheduler",
+	"internal/ops/scheduleadmin":      "internal/saga/scheduler",
 }
 
 func TestTablesHaveOneWriter(t *testing.T) {
@@ -146,14 +160,7 @@ func checkTables(texts map[string][]string, owners map[string]string, rules map[
 		if path.Ext(file) != ".go" {
 			continue
 		}
-		pkg := path.Dir(file)
-		if within(pkg, "eventstore/postgres/internal") { // these packages are parts of the store
-			pkg = "eventstore/postgres"
-		} else if within(pkg, "outbox/commands/internal") {
-			pkg = "outbox/commands"
-		} else if pkg == "internal/ops/scheduleadmin" { // the CLI and the console could not import it below saga/schedule/internal
-			pkg = "saga/schedule"
-		}
+		pkg := cmp.Or(partOf[path.Dir(file)], path.Dir(file))
 		for _, a := range store.accesses(strings.Join(all, ";")) {
 			required := permit{pkg, a.table}
 			if a.insert {

@@ -23,7 +23,7 @@ var commandTables = []Table{
 	},
 	{Name: "outcome_turn", Owner: storeOwner, Worker: read, Shared: aboutStore},
 	{
-		Name: "operations", Owner: "outbox/commands", Worker: readWrite,
+		Name: "operations", Owner: "internal/command/dispatch", Worker: readWrite,
 		TenantRows:  inPrefix("scope"),
 		Columns:     Columns{Payload: "result", ErrorText: "reason note", Identifier: "scope stream", Secret: "request", Label: "type state code content_type token"},
 		NotSearched: resultsAreRemoved,

@@ -41,17 +41,17 @@ var consumerTables = []Table{
 		Columns: Columns{Label: "consumer owner"},
 	},
 	{
-		Name: "subscribers", Owner: "outbox", Worker: readWrite,
+		Name: "subscribers", Owner: "internal/messaging/delivery", Worker: readWrite,
 		Shared:  aboutConsumers,
 		Columns: Columns{Label: "topic group_name consumer state"},
 	},
 	{
-		Name: "outbox_tails", Owner: "outbox", Worker: readWrite,
+		Name: "outbox_tails", Owner: "internal/messaging/delivery", Worker: readWrite,
 		Shared:  aboutConsumers,
 		Columns: Columns{Label: "consumer topic"},
 	},
 	{
-		Name: "inbox_versions", Owner: "outbox/inbox", Worker: readWrite,
+		Name: "inbox_versions", Owner: "internal/messaging/inboxworker", Worker: readWrite,
 		TenantRows: inKey("key"),
 		Columns:    Columns{Identifier: "key", Label: "consumer"},
 		Treatments: Treatments{

@@ -2,7 +2,7 @@ package schema
 
 import "github.com/daybook-go/daybook/internal/store/tenantsql"
 
-const storeOwner = "eventstore/postgres"
+const storeOwner = "internal/store/pgstore"
 
 var snapshotIsCache = Treatment{NotCopied, "a snapshot is only a cache"}
 

@@ -118,7 +118,7 @@ var sagaTables = []Table{
 		},
 	},
 	{
-		Name: "schedules", Owner: "saga/schedule", Worker: readWrite,
+		Name: "schedules", Owner: "internal/saga/scheduler", Worker: readWrite,
 		TenantRows: inTenantColumn,
 		Columns:    Columns{Identifier: "tenant", Label: "job expression zone missed overlap former_calendars"},
 		Treatments: Treatments{
@@ -130,7 +130,7 @@ var sagaTables = []Table{
 		},
 	},
 	{
-		Name: "schedule_firings", Owner: "saga/schedule", Worker: readWrite,
+		Name: "schedule_firings", Owner: "internal/saga/scheduler", Worker: readWrite,
 		TenantRows:  inTenantColumn,
 		Columns:     Columns{Payload: "progress", ErrorText: "error", Identifier: "tenant", Label: "job state owner"},
 		NotSearched: "a job's progress is bytes without a type",
@@ -143,12 +143,12 @@ var sagaTables = []Table{
 		},
 	},
 	{
-		Name: "paused_jobs", Owner: "saga/schedule", Worker: readWrite,
+		Name: "paused_jobs", Owner: "internal/saga/scheduler", Worker: readWrite,
 		Shared:  "a pause applies to all tenants",
 		Columns: Columns{Label: "job"},
 	},
 	{
-		Name: "schedule_actions", Owner: "saga/schedule", Worker: readWrite,
+		Name: "schedule_actions", Owner: "internal/saga/scheduler", Worker: readWrite,
 		TenantRows: inTenantColumn,
 		Columns:    Columns{Identifier: "tenant", OperatorText: "actor reason", Label: "job action result"},
 		Treatments: Treatments{Forget: auditTrail, DeleteStream: auditTrail, DeleteTenant: deleted, Move: localAudit},

@@ -15,17 +15,12 @@ import (
 
 // usableWithInternalTypes lists the functions that applications call although their signatures have an internal type.
 var usableWithInternalTypes = map[string]string{
-	"commands.HandleCalls":              "saga.Definition satisfies its constraint",
 	"projection.Projection.ConsumerRef": "callers read the fields of the result",
 	"projection.View.ConsumerRef":       "callers read the fields of the result",
 }
 
-// wiringNotice begins the deprecation of a name that is exported only so that Daybook's packages can reach each other.
-const wiringNotice = "Deprecated: It only connects Daybook's packages."
-
-// A function that needs an internal type only connects Daybook's packages. Documentation sites fold it away if it is
-// deprecated.
-func TestWiringIsDeprecated(t *testing.T) {
+// A function that needs an internal type only connects Daybook's packages, so applications must not see it.
+func TestWiringIsNotExported(t *testing.T) {
 	t.Parallel()
 	names := exportedNames(t)
 	var aliased []string
@@ -38,11 +33,11 @@ func TestWiringIsDeprecated(t *testing.T) {
 	for _, n := range names {
 		hidden := slices.DeleteFunc(n.internal, func(typ string) bool { return slices.Contains(aliased, typ) })
 		switch {
-		case len(hidden) == 0 || n.deprecation != "":
+		case len(hidden) == 0:
 		case usableWithInternalTypes[n.name] != "":
 			excused++
 		default:
-			t.Errorf("%s: %s needs %s: add a paragraph \"Deprecated:\", or a public alias of the type", n.file, n.name, hidden[0])
+			t.Errorf("%s: %s needs %s: move it to an internal package or an inner.Part, or add a public alias of the type", n.file, n.name, hidden[0])
 		}
 	}
 	if excused != len(usableWithInternalTypes) {
@@ -51,11 +46,11 @@ func TestWiringIsDeprecated(t *testing.T) {
 }
 
 // A name that has a replacement is removed, and the changelog gives the upgrade step.
-func TestOnlyWiringIsDeprecated(t *testing.T) {
+func TestNothingIsDeprecated(t *testing.T) {
 	t.Parallel()
 	for _, n := range exportedNames(t) {
-		if n.deprecation != "" && !strings.HasPrefix(n.deprecation, wiringNotice) {
-			t.Errorf("%s: %s is deprecated, but is not wiring: remove it, and name its replacement in the changelog", n.file, n.name)
+		if n.deprecation != "" {
+			t.Errorf("%s: %s is deprecated: remove it, and name its replacement in the changelog", n.file, n.name)
 		}
 	}
 }
