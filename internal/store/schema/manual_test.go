@@ -41,10 +41,10 @@ func tablesByName() []schema.Table {
 	return slices.SortedFunc(slices.Values(schema.Tables()), func(a, b schema.Table) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-func ownerList() string {
-	list := header("Table", "Owner", "Worker", "Reader")
+func grantList() string {
+	list := header("Table", "Worker", "Reader")
 	for _, t := range tablesByName() {
-		list += row(code(t.Name), code(t.Owner), code(string(t.Worker)), code(string(t.Reader)))
+		list += row(code(t.Name), code(string(t.Worker)), code(string(t.Reader)))
 	}
 	return list
 }
@@ -97,7 +97,7 @@ func capitalize(text string) string {
 func TestTablesPageIsCurrent(t *testing.T) {
 	t.Parallel()
 	const name = "reference/tables.md"
-	lists := map[string]string{"Owners and grants": ownerList(), "Columns with the application's data": columnList()}
+	lists := map[string]string{"Grants": grantList(), "Columns with the application's data": columnList()}
 	for _, op := range schema.Operations() {
 		lists[string(op)] = treatmentList(op)
 	}
