@@ -7,8 +7,7 @@
 //	accounts := aggregate.NewRepository(store, AccountType)
 //	result, err := accounts.Handle(ctx, "ada", Deposit{Cents: 100}.Decide)
 //
-// [Store.Append] appends directly. [Store.Snapshots] returns the matching snapshot store, and [Store.Log] reads the log
-// in pages.
+// [Store.Append] appends directly. [Store.Snapshots] returns the matching snapshot store.
 //
 // # Guarantees
 //

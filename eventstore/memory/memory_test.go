@@ -2,7 +2,6 @@ package memory_test
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -14,14 +13,12 @@ import (
 
 func TestStore(t *testing.T) {
 	t.Parallel()
-	eventstoretest.Run(t, func(testing.TB) ability.Store { return memory.New(memory.Config{}) }, logOf)
+	eventstoretest.Run(t, func(testing.TB) ability.Store { return memory.New(memory.Config{}) }, nil)
 }
-
-func logOf(s eventstore.Store) eventstoretest.Log { return s.(*memory.Store).Log() }
 
 func TestStoreWithFewPartitions(t *testing.T) {
 	t.Parallel()
-	eventstoretest.Run(t, func(testing.TB) ability.Store { return memory.New(memory.Config{Partitions: 1}) }, logOf)
+	eventstoretest.Run(t, func(testing.TB) ability.Store { return memory.New(memory.Config{Partitions: 1}) }, nil)
 }
 
 func TestClock(t *testing.T) {
@@ -73,15 +70,5 @@ func TestPositionsHaveGaps(t *testing.T) {
 	}
 	if len(positions) != 3 || positions[2]-positions[0] == 2 {
 		t.Errorf("got positions %v, want three with gaps", positions)
-	}
-}
-
-func TestWaitBlocks(t *testing.T) {
-	t.Parallel()
-	log := memory.New(memory.Config{}).Log()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
-	defer cancel()
-	if err := log.Wait(ctx, eventstore.Position{}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Wait on an empty log returned %v, want DeadlineExceeded", err)
 	}
 }

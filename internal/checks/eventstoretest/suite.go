@@ -27,7 +27,8 @@ type Log interface {
 // topic is one part of the suite. Each store that it opens is verified with Check when the opening test ends.
 type topic func(t *testing.T, open Open)
 
-// Run runs the conformance suite against the stores that open returns. logOf returns the log of such a store.
+// Run runs the conformance suite against the stores that open returns. logOf returns the log of such a store, and is
+// nil for the memory store, which has no consumers.
 // The topics run as parallel subtests.
 func Run(t *testing.T, open Open, logOf func(eventstore.Store) Log) {
 	t.Helper()
@@ -57,12 +58,14 @@ func Run(t *testing.T, open Open, logOf func(eventstore.Store) Log) {
 		"ManyWriters":      testManyWriters,
 		"Watched":          testWatched,
 		"Model":            testModel,
-		"Log":              func(t *testing.T, open Open) { testLog(t, open, logOf) },
-		"LogConcurrent":    func(t *testing.T, open Open) { testLogConcurrent(t, open, logOf) },
 		"Once":             testOnce,
 		"OnceRaces":        testOnceRaces,
 		"Locked":           testLocked,
 		"LockedRaces":      testLockedRaces,
+	}
+	if logOf != nil {
+		topics["Log"] = func(t *testing.T, open Open) { testLog(t, open, logOf) }
+		topics["LogConcurrent"] = func(t *testing.T, open Open) { testLogConcurrent(t, open, logOf) }
 	}
 	for name, test := range topics {
 		t.Run(name, func(t *testing.T) {

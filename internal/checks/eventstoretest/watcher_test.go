@@ -86,7 +86,7 @@ func TestWatcherReportsFaultyReaders(t *testing.T) {
 	watcher := NewWatcher()
 	watcher.Watch(ctx, "skipping", skipping)
 	watcher.Watch(ctx, "broken", broken)
-	watcher.Watch(ctx, "correct", ReadingPages(store.Log(), eventstore.Filter{}, 2))
+	watcher.Watch(ctx, "correct", ReadingAll(store, eventstore.Filter{Limit: 2}))
 	reports := watcher.Finish(ctx, stop, finalLog)
 	if r := reports[0]; r.Lost != 1 || r.Clean() || !strings.Contains(r.String(), "lost 1") {
 		t.Errorf("got %s, want 1 lost event", r)

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -23,21 +22,17 @@ func TestPageBytes(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	store := livetest.Store(t, pgtest.New(t), pgstore.Config{Routes: []eventstore.Route{{Topic: "t"}, {Topic: "u"}}})
-	inMemory := memory.New(memory.Config{})
 	stream := eventstore.StreamID{Category: "file", ID: "1"}
 	var events []eventstore.EventData
 	for _, size := range []int{500, 500, 5000, 999, 0, 1, 0, 10} {
 		events = append(events, eventstore.EventData{Type: "saved", Data: make([]byte, size)})
 	}
 	events[6].Metadata.Headers = map[string]string{"note": strings.Repeat("x", 1000)}
-	var partition [2]int
-	for i, s := range []eventstore.Store{store, inMemory} {
-		result, err := s.Append(ctx, eventstore.To(stream, eventstore.NoStream, events...))
-		if err != nil {
-			t.Fatal(err)
-		}
-		partition[i] = result.Token.Marks()[0].Partition
+	appended, err := store.Append(ctx, eventstore.To(stream, eventstore.NoStream, events...))
+	if err != nil {
+		t.Fatal(err)
 	}
+	partition := appended.Token.Marks()[0].Partition
 	type position = eventstore.Position
 	outbox := func(after position, topic string, bytes int) (eventstore.Page, error) {
 		page, err := store.Outbox().ReadPage(ctx, eventstore.OutboxQuery{
@@ -60,13 +55,7 @@ func TestPageBytes(t *testing.T) {
 			return store.Log().ReadPage(ctx, after, f, 100)
 		},
 		"key": func(after position, f eventstore.Filter) (eventstore.Page, error) {
-			return store.Log().ReadSequence(ctx, partition[0], stream.String(), after, position{}, f, 100)
-		},
-		"memory log": func(after position, f eventstore.Filter) (eventstore.Page, error) {
-			return inMemory.Log().ReadPage(ctx, after, f, 100)
-		},
-		"memory key": func(after position, f eventstore.Filter) (eventstore.Page, error) {
-			return inMemory.Log().ReadSequence(ctx, partition[1], stream.String(), after, position{}, f, 100)
+			return store.Log().ReadSequence(ctx, partition, stream.String(), after, position{}, f, 100)
 		},
 		"one topic": func(after position, f eventstore.Filter) (eventstore.Page, error) {
 			return outbox(after, "u", f.PageBytes)
