@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // outcomes stores the stub's idempotency keys. Its appends go through the stub, so that a test can make them fail.
@@ -31,7 +32,7 @@ type storedOutcome struct {
 }
 
 func (s *stub) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
-	if err := eventstore.ValidateOnce(claim, outcome, writes); err != nil {
+	if err := protocol.ValidateOnce(claim, outcome, writes); err != nil {
 		return eventstore.Outcome{}, err
 	}
 	s.once.mu.Lock()

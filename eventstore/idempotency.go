@@ -159,44 +159,6 @@ func (o Outcome) Validate() error {
 	)
 }
 
-// ValidateOnce checks the arguments of [OnceAppender].AppendOnce, and returns an [*InvalidError] if they are invalid.
-// It is for store implementations.
-func ValidateOnce(claim Claim, outcome Outcome, writes []Write) error {
-	if err := cmp.Or(claim.Validate(), outcome.Validate()); err != nil {
-		return err
-	}
-	for i, s := range outcome.Streams {
-		if len(writes) > 0 {
-			break // the store replaces outcome.Streams
-		}
-		if err := s.Stream.Validate(); err != nil {
-			return err
-		}
-		if s.Version < 0 || s.Events != 0 {
-			return &InvalidError{
-				Field: "Outcome.Streams[" + strconv.Itoa(i) + "]", Value: fmt.Sprintf("version %d, %d events", s.Version, s.Events),
-				Reason: "is invalid for an outcome without writes", Remedy: "give the version that was read, and no events",
-			}
-		}
-	}
-	for i, w := range writes {
-		field := "writes[" + strconv.Itoa(i) + "]"
-		if _, exact := w.Expected.Exact(); !exact {
-			return &InvalidError{
-				Field: field + ".Expected", Value: w.Expected.String(), Reason: "is not an exact version",
-				Remedy: "expect the version that the decision was made on, or NoStream",
-			}
-		}
-		if outcome.Kind != OutcomeDone && len(w.Events) > 0 {
-			return &InvalidError{
-				Field: field + ".Events", Value: strconv.Itoa(len(w.Events)), Reason: "must be empty for a refused or expired command",
-				Remedy: "append no events with an outcome that is " + outcome.Kind.String(),
-			}
-		}
-	}
-	return nil
-}
-
 // OnceAppender appends events under an idempotency key, so that a command takes effect once.
 type OnceAppender interface {
 	// AppendOnce appends writes as [Appender] does, and stores outcome under the claim in the same transaction. If the

@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 func TestValidateOnce(t *testing.T) {
@@ -38,7 +39,7 @@ func TestValidateOnce(t *testing.T) {
 		"refused with events": {claim: claim, outcome: eventstore.Outcome{Kind: eventstore.OutcomeRefused}, writes: []eventstore.Write{eventstore.To(id, eventstore.NoStream, event)}, field: "writes[0].Events"},
 		"expired with events": {claim: claim, outcome: eventstore.Outcome{Kind: eventstore.OutcomeExpired}, writes: []eventstore.Write{eventstore.To(id, eventstore.NoStream, event)}, field: "writes[0].Events"},
 	} {
-		err := eventstore.ValidateOnce(c.claim, c.outcome, c.writes)
+		err := protocol.ValidateOnce(c.claim, c.outcome, c.writes)
 		var invalid *eventstore.InvalidError
 		switch {
 		case c.field == "" && err != nil:

@@ -1,13 +1,9 @@
 package eventstore
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
-
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // Well-known header names. Headers are lower-case by convention.
@@ -85,31 +81,4 @@ func WithMetadata(ctx context.Context, m Metadata) context.Context {
 func MetadataFrom(ctx context.Context) Metadata {
 	m, _ := ctx.Value(metadataKey{}).(Metadata)
 	return m
-}
-
-// EncodeHeaders returns the stored form of metadata headers: a MessagePack map of strings with sorted keys, or nil if
-// there are no headers. It is for store implementations.
-func EncodeHeaders(headers map[string]string) ([]byte, error) {
-	if len(headers) == 0 {
-		return nil, nil
-	}
-	var b bytes.Buffer
-	enc := msgpack.NewEncoder(&b)
-	enc.SetSortMapKeys(true)
-	if err := enc.Encode(headers); err != nil {
-		return nil, fmt.Errorf("eventstore: encode headers: %w", err)
-	}
-	return b.Bytes(), nil
-}
-
-// DecodeHeaders decodes the result of [EncodeHeaders]. It is for store implementations.
-func DecodeHeaders(data []byte) (map[string]string, error) {
-	if len(data) == 0 {
-		return nil, nil
-	}
-	var headers map[string]string
-	if err := msgpack.Unmarshal(data, &headers); err != nil {
-		return nil, fmt.Errorf("eventstore: decode headers: %w", err)
-	}
-	return headers, nil
 }

@@ -45,7 +45,7 @@ type Route struct {
 
 // Validate returns an [*InvalidError] if the route is invalid.
 func (r Route) Validate() error {
-	if err := checkTopic("Route.Topic", r.Topic); err != nil {
+	if err := checkTopic(r.Topic); err != nil {
 		return err
 	}
 	for i, category := range r.Categories {
@@ -111,25 +111,8 @@ func (r Route) Message(stream StreamID, e EventData) (EventData, error) {
 	return m, nil
 }
 
-// ValidateRoutes returns an [*InvalidError] for the first route that is invalid or repeats a topic. The messages of a
-// topic are linked in one chain, which a second route would break.
-func ValidateRoutes(routes []Route) error {
-	seen := make(map[string]bool, len(routes))
-	for i, r := range routes {
-		if err := r.Validate(); err != nil {
-			return fmt.Errorf("%w (route %d)", err, i+1)
-		}
-		if seen[r.Topic] {
-			return &InvalidError{
-				Field: "Route.Topic", Value: r.Topic, Reason: "is used by two routes", Remedy: "merge the routes, or give each its own topic",
-			}
-		}
-		seen[r.Topic] = true
-	}
-	return nil
-}
-
-func checkTopic(field, topic string) error {
+func checkTopic(topic string) error {
+	const field = "Route.Topic"
 	switch {
 	case topic == "":
 		return &InvalidError{Field: field, Value: "", Reason: "is empty", Remedy: "name the topic that consumers subscribe to"}

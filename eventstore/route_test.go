@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 func TestRouteValidate(t *testing.T) {
@@ -34,9 +35,9 @@ func TestRouteValidate(t *testing.T) {
 		err := c.route.Validate()
 		wantInvalidField(t, name, err, c.field)
 	}
-	wantInvalidField(t, "two topics", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}}), "")
-	wantInvalidField(t, "one topic twice", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}, {Topic: "a"}}), "Route.Topic")
-	wantInvalidField(t, "a bad route", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {}}), "Route.Topic")
+	wantInvalidField(t, "two topics", protocol.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}}), "")
+	wantInvalidField(t, "one topic twice", protocol.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}, {Topic: "a"}}), "Route.Topic")
+	wantInvalidField(t, "a bad route", protocol.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {}}), "Route.Topic")
 }
 
 func wantInvalidField(t *testing.T, name string, err error, field string) {
@@ -136,18 +137,18 @@ func TestRouteMessage(t *testing.T) {
 func TestOutboxQueryValidate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		query eventstore.OutboxQuery
+		query protocol.OutboxQuery
 		field string
 	}{
-		"everything":        {eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1}, ""},
-		"one partition":     {eventstore.OutboxQuery{Topic: "t", Partition: 5, Limit: 1}, ""},
-		"one key":           {eventstore.OutboxQuery{Topic: "t", Partition: 5, PartitionKey: "k", Limit: 1}, ""},
-		"key, no topic":     {eventstore.OutboxQuery{Partition: 5, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
-		"key, no partition": {eventstore.OutboxQuery{Topic: "t", Partition: eventstore.AllPartitions, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
-		"no limit":          {eventstore.OutboxQuery{}, "OutboxQuery.Limit"},
-		"bad partition":     {eventstore.OutboxQuery{Partition: -2, Limit: 1}, "OutboxQuery.Partition"},
-		"bad topic":         {eventstore.OutboxQuery{Topic: "\x01", Limit: 1}, "OutboxQuery.Topic"},
-		"negative limit":    {eventstore.OutboxQuery{Limit: -1}, "OutboxQuery.Limit"},
+		"everything":        {protocol.OutboxQuery{Partition: protocol.AllPartitions, Limit: 1}, ""},
+		"one partition":     {protocol.OutboxQuery{Topic: "t", Partition: 5, Limit: 1}, ""},
+		"one key":           {protocol.OutboxQuery{Topic: "t", Partition: 5, PartitionKey: "k", Limit: 1}, ""},
+		"key, no topic":     {protocol.OutboxQuery{Partition: 5, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
+		"key, no partition": {protocol.OutboxQuery{Topic: "t", Partition: protocol.AllPartitions, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
+		"no limit":          {protocol.OutboxQuery{}, "OutboxQuery.Limit"},
+		"bad partition":     {protocol.OutboxQuery{Partition: -2, Limit: 1}, "OutboxQuery.Partition"},
+		"bad topic":         {protocol.OutboxQuery{Topic: "\x01", Limit: 1}, "OutboxQuery.Topic"},
+		"negative limit":    {protocol.OutboxQuery{Limit: -1}, "OutboxQuery.Limit"},
 	} {
 		wantInvalidField(t, name, c.query.Validate(), c.field)
 	}

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 func TestStreamIDText(t *testing.T) {
@@ -178,7 +179,7 @@ func TestPartitionOfVectors(t *testing.T) {
 	}
 	for _, v := range vectors {
 		for _, n := range []int{1, 2, 3, 7, 16, 64, 1000, 1 << 20} {
-			if got, want := eventstore.PartitionOf(v.key, n), int(v.hash%uint64(n)); got != want {
+			if got, want := protocol.PartitionOf(v.key, n), int(v.hash%uint64(n)); got != want {
 				t.Errorf("PartitionOf(%q, %d) = %d, want %d", v.key, n, got, want)
 			}
 		}
@@ -201,7 +202,7 @@ func TestPartitionOfDefinition(t *testing.T) {
 			h.Mod(h, word)
 		}
 		want := new(big.Int).Mod(h, big.NewInt(int64(n))).Int64()
-		if got := eventstore.PartitionOf(key, n); int64(got) != want {
+		if got := protocol.PartitionOf(key, n); int64(got) != want {
 			t.Fatalf("PartitionOf(%q, %d) = %d, want %d", key, n, got, want)
 		}
 	})
@@ -214,7 +215,7 @@ func TestStreamHashVectors(t *testing.T) {
 	for _, b := range []byte("a-b") {
 		want = (want ^ uint32(b)) * 0x01000193
 	}
-	if got := eventstore.StreamHash(eventstore.NewStreamID("a", "b")); got != want {
+	if got := protocol.StreamHash(eventstore.NewStreamID("a", "b")); got != want {
 		t.Errorf("StreamHash = %#x, want %#x", got, want)
 	}
 }

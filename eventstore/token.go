@@ -3,7 +3,6 @@ package eventstore
 import (
 	"encoding/base64"
 	"encoding/binary"
-	"hash/fnv"
 	"slices"
 
 	"github.com/google/uuid"
@@ -30,15 +29,8 @@ type Token struct {
 type Mark struct {
 	Partition int
 	Position  Position
-	// Streams holds the sorted [StreamHash] values of at most 16 streams. Nil means any stream.
+	// Streams holds the sorted [protocol.StreamHash] values of at most 16 streams. Nil means any stream.
 	Streams []uint32
-}
-
-// StreamHash returns the 32-bit FNV-1a hash of the stream's text form. Tokens identify streams by this hash.
-func StreamHash(s StreamID) uint32 {
-	h := fnv.New32a()
-	h.Write([]byte(s.String()))
-	return h.Sum32()
 }
 
 // MakeToken returns a token with the given epoch and marks, merging marks of the same partition. It is for store

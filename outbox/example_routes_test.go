@@ -21,9 +21,6 @@ func Example_routes() {
 			return eventstore.EventData{Type: "public.order-placed", ContentType: "application/json", Data: data}, err
 		}},
 	}
-	if err := eventstore.ValidateRoutes(routes); err != nil {
-		fmt.Println(err)
-	}
 
 	order := eventstore.NewStreamID("order", "7")
 	placed := eventstore.EventData{ID: uuid.New(), Type: "order.placed", Data: []byte(`{"paid":12}`)}

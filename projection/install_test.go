@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -218,8 +219,8 @@ func TestDefinitionsAreChecked(t *testing.T) {
 
 type deadSource struct{}
 
-func (deadSource) ReadPage(context.Context, eventstore.Position, eventstore.Filter, int) (eventstore.Page, error) {
-	return eventstore.Page{}, errors.New("dead")
+func (deadSource) ReadPage(context.Context, eventstore.Position, eventstore.Filter, int) (protocol.Page, error) {
+	return protocol.Page{}, errors.New("dead")
 }
 
 func (deadSource) Wait(context.Context, eventstore.Position) error { return errors.New("dead") }

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
@@ -102,7 +103,7 @@ func blocksMark(m eventstore.Mark, key string, first int64, keyed bool) bool {
 		return true
 	}
 	id, err := eventstore.ParseStreamID(key)
-	return err != nil || slices.Contains(m.Streams, eventstore.StreamHash(id))
+	return err != nil || slices.Contains(m.Streams, protocol.StreamHash(id))
 }
 
 // checkBlockedKeys looks for blocked keys that keep a projection from reaching the token. If a key is only applying its

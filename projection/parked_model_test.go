@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -57,7 +58,7 @@ func (l *steppedLog) arrived() int {
 	return n
 }
 
-func (l *steppedLog) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (l *steppedLog) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	page, err := l.Source.ReadPage(ctx, after, f, limit)
 	n := l.arrived()
 	if err != nil || n == len(l.arrivals) {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -22,8 +23,8 @@ import (
 // uncleanedOutbox keeps the messages that a later version replays.
 type uncleanedOutbox struct{ *pgstore.Outbox }
 
-func (uncleanedOutbox) Clean(context.Context, time.Duration) (eventstore.CleanReport, error) {
-	return eventstore.CleanReport{}, nil
+func (uncleanedOutbox) Clean(context.Context, time.Duration) (protocol.CleanReport, error) {
+	return protocol.CleanReport{}, nil
 }
 
 func TestBrokerSourceRebuildsAndSwitches(t *testing.T) {

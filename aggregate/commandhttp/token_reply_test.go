@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -47,7 +48,7 @@ func (f *fixture) wantWholeLog(t *testing.T, token eventstore.Token) {
 	var end eventstore.Position
 	for e, err := range f.store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}) {
 		covers := func(m eventstore.Mark) bool {
-			return m.Partition == e.Partition && (m.Streams == nil || slices.Contains(m.Streams, eventstore.StreamHash(e.Stream)))
+			return m.Partition == e.Partition && (m.Streams == nil || slices.Contains(m.Streams, protocol.StreamHash(e.Stream)))
 		}
 		if err != nil || !slices.ContainsFunc(token.Marks(), covers) {
 			t.Fatalf("the token does not cover %s: %v", e.Stream, err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -52,7 +53,7 @@ func TestHeadersAreLimitedUnlessAStoreHasThem(t *testing.T) {
 	}
 
 	// Earlier releases had no limit.
-	encoded, err := eventstore.EncodeHeaders(numberedHeaders(2000, 1000))
+	encoded, err := protocol.EncodeHeaders(numberedHeaders(2000, 1000))
 	livetest.Check(t, err)
 	livetest.Exec(t, source.pool, `ALTER TABLE daybook.events DISABLE TRIGGER refuse_change`)
 	livetest.Exec(t, source.pool, `UPDATE daybook.events SET headers = $1 WHERE stream_id = 'a-128'`, encoded)

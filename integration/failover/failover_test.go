@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/projection/projector"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/projection"
@@ -135,7 +136,7 @@ type delayedLog struct {
 	read, release chan struct{}
 }
 
-func (l *delayedLog) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (l *delayedLog) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	page, err := l.Source.ReadPage(ctx, after, f, limit)
 	if len(page.Events) > 0 {
 		l.once.Do(func() { close(l.read) })

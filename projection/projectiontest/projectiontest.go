@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/projection/projector"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -206,8 +207,8 @@ type source struct {
 	end chan<- struct{}
 }
 
-func (s source) ReadPage(_ context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
-	page := eventstore.Page{Through: after}
+func (s source) ReadPage(_ context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
+	page := protocol.Page{Through: after}
 	for _, e := range s.h.all[min(int(after.Ordinal()), len(s.h.all)):] {
 		if upcast.Selects(f.Types, e.Type, e.Metadata.Headers) {
 			if len(page.Events) == limit {

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -220,7 +221,7 @@ func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	if r.hasTenants {
 		key = tenancy.Key(r.row.tenant, key)
 	}
-	partition := eventstore.PartitionOf(key, len(r.checkpoints[relayName]))
+	partition := protocol.PartitionOf(key, len(r.checkpoints[relayName]))
 	if r.relayed {
 		err := r.tx.QueryRow(ctx, r.sql(relayDeadLetterSQL), relayName, r.consumers[relayName].version, key, c.sent()).Scan(&c.Letter)
 		if err == nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/store"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/staging"
@@ -106,7 +107,7 @@ func (w delayedSource) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 	return eventstore.Position{}, nil
 }
 
-func (w delayedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (w delayedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	w.wait(ctx)
 	return w.Source.ReadPage(ctx, after, f, limit)
 }

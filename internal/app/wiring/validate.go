@@ -8,11 +8,12 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Validate returns the mistakes of single registrations, and those that show only when all are known.
 func (w *Program) Validate() error {
-	return errors.Join(errors.Join(w.Mistakes...), eventstore.ValidateRoutes(w.Routes), w.checkRoutes(), w.checkEventTopic(),
+	return errors.Join(errors.Join(w.Mistakes...), protocol.ValidateRoutes(w.Routes), w.checkRoutes(), w.checkEventTopic(),
 		w.checkProjectionTopics(), w.checkEventNames())
 }
 

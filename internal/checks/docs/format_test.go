@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
@@ -57,7 +58,7 @@ func TestFormatPartitions(t *testing.T) {
 			t.Errorf("key %q: hash %s, the page says %s", key, got, row[1])
 		}
 		for i, n := range []int{64, 1000} {
-			if got := fmt.Sprint(eventstore.PartitionOf(key, n)); got != row[2+i] {
+			if got := fmt.Sprint(protocol.PartitionOf(key, n)); got != row[2+i] {
 				t.Errorf("key %q of %d: partition %s, the page says %s", key, n, got, row[2+i])
 			}
 			var got string
@@ -72,7 +73,7 @@ func TestFormatPartitions(t *testing.T) {
 func TestFormatToken(t *testing.T) {
 	t.Parallel()
 	token := eventstore.MakeToken(uuid.MustParse("01234567-89ab-cdef-0123-456789abcdef"), eventstore.Mark{
-		Partition: 7, Position: eventstore.PositionAt(300), Streams: []uint32{eventstore.StreamHash(eventstore.NewStreamID("account", "42"))},
+		Partition: 7, Position: eventstore.PositionAt(300), Streams: []uint32{protocol.StreamHash(eventstore.NewStreamID("account", "42"))},
 	})
 	binary, err := base64.RawURLEncoding.DecodeString(token.String())
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 func testAppend(t *testing.T, open Open) {
@@ -152,7 +153,7 @@ func wantToken(t *testing.T, store ability.Store, result eventstore.AppendResult
 		list := readStream(t, store, id, eventstore.Range{To: result.Versions[id]})
 		last := list[len(list)-1]
 		marks = append(marks, eventstore.Mark{
-			Partition: last.Partition, Position: last.Position, Streams: []uint32{eventstore.StreamHash(id)},
+			Partition: last.Partition, Position: last.Position, Streams: []uint32{protocol.StreamHash(id)},
 		})
 	}
 	want := eventstore.MakeToken(result.Token.Epoch(), marks...)

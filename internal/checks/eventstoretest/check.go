@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Check reads the whole log and fails the test if it violates any of these invariants:
@@ -63,7 +64,7 @@ func findViolations(store ability.Store) []error {
 			violation("positions %s and %s have the same id %s", earlier, e.Position, e.ID)
 		}
 		ids[e.ID] = e.Position
-		if want := eventstore.PartitionOf(e.PartitionKey, partitions); e.Partition != want {
+		if want := protocol.PartitionOf(e.PartitionKey, partitions); e.Partition != want {
 			violation("position %s: partition %d, but its key %q belongs to %d", e.Position, e.Partition, e.PartitionKey, want)
 		}
 		if e.RecordedAt.Location() != time.UTC || e.RecordedAt.Nanosecond()%1000 != 0 || e.RecordedAt.IsZero() {

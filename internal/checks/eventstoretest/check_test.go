@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // corruptStore alters the events that ReadAll (log) and ReadStream (stream) yield.
@@ -82,7 +83,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		{"version", at(1, func(e *eventstore.RecordedEvent) { e.Version = 7 }), nil, "version 7"},
 		{"partition", at(0, func(e *eventstore.RecordedEvent) { e.Partition++ }), nil, "belongs to"},
 		{"key changes", at(1, func(e *eventstore.RecordedEvent) {
-			e.PartitionKey, e.Partition = "k", eventstore.PartitionOf("k", 64)
+			e.PartitionKey, e.Partition = "k", protocol.PartitionOf("k", 64)
 		}), nil, "partition key"},
 		{"id", at(1, func(e *eventstore.RecordedEvent) { e.ID = uuid.Nil }), nil, "differs"},
 		{"time", at(1, func(e *eventstore.RecordedEvent) { e.RecordedAt = e.RecordedAt.Add(time.Nanosecond) }), nil, "microseconds"},

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// testLog checks ReadPage and Wait against the contract of [eventstore.Page].
+// testLog checks ReadPage and Wait against the contract of [protocol.Page].
 func testLog(t *testing.T, open Open, logOf func(eventstore.Store) Log) {
 	store := open(t)
 	log := logOf(store)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -20,7 +21,7 @@ type Open func(t testing.TB) ability.Store
 
 // Log reads a store's events in pages and waits for new ones, as consumers do.
 type Log interface {
-	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
+	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error)
 	Wait(ctx context.Context, after eventstore.Position) error
 }
 

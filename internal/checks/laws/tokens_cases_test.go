@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -29,7 +30,7 @@ func tokenOtherEpochs(t *testing.T, a *tokenApp) {
 	_, err := a.step(ctx, 0, tokenStep{Action: tokenAdd, Item: moved})
 	livetest.Check(t, err)
 	earlier := eventstore.MakeToken(uuid.New(), eventstore.Mark{
-		Partition: 999, Position: eventstore.PositionAt(1 << 30), Streams: []uint32{eventstore.StreamHash(moved.stream(ctx))},
+		Partition: 999, Position: eventstore.PositionAt(1 << 30), Streams: []uint32{protocol.StreamHash(moved.stream(ctx))},
 	})
 	commandhttp.Command(a.api, "POST /listing/{id}", commandhttp.Endpoint[tokenDecided]{
 		To: func(r *http.Request, _ tokenDecided) string { return r.PathValue("id") },

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -171,7 +172,7 @@ func (c *tokenClient) perform(ctx context.Context, call tokenCall, key string, m
 func (a *tokenApp) wantCovered(ctx context.Context, token eventstore.Token, item tokenItem, version int) error {
 	for e, err := range a.Store().ReadStream(ctx, item.stream(ctx), eventstore.Range{From: eventstore.Version(version), Limit: 1}) {
 		covers := func(m eventstore.Mark) bool {
-			return m.Partition == e.Partition && !e.Position.After(m.Position) && (m.Streams == nil || slices.Contains(m.Streams, eventstore.StreamHash(e.Stream)))
+			return m.Partition == e.Partition && !e.Position.After(m.Position) && (m.Streams == nil || slices.Contains(m.Streams, protocol.StreamHash(e.Stream)))
 		}
 		if err != nil || slices.ContainsFunc(token.Marks(), covers) {
 			return err

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/projection/projector"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -120,7 +121,7 @@ type withoutCash struct{ consumer.Source }
 
 func (withoutCash) Carries() string { return registry.TopicSource("cards") }
 
-func (s withoutCash) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (s withoutCash) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	page, err := s.Source.ReadPage(ctx, after, f, limit)
 	page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e eventstore.RecordedEvent) bool { return e.Stream.Category == "cash" })
 	return page, err

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -282,8 +283,8 @@ func (f *fixture) replies(topic string) map[uuid.UUID]commands.Reply {
 	f.t.Helper()
 	replies := map[uuid.UUID]commands.Reply{}
 	for after := (eventstore.Position{}); ; {
-		page, err := f.store.Outbox().ReadPage(context.Background(), eventstore.OutboxQuery{
-			Topic: topic, Partition: eventstore.AllPartitions, After: after, Limit: 500,
+		page, err := f.store.Outbox().ReadPage(context.Background(), protocol.OutboxQuery{
+			Topic: topic, Partition: protocol.AllPartitions, After: after, Limit: 500,
 		})
 		if err != nil {
 			f.t.Fatal(err)

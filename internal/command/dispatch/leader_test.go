@@ -11,10 +11,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/dispatch/handling"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -63,7 +63,7 @@ func noExpiry(workers int) Config {
 // samePartitionSuffix returns a suffix for which the key prefix+suffix is in the same partition as the till "slow".
 func (f *fixture) samePartitionSuffix(prefix string) string {
 	for n, partitions := 0, f.store.Partitions(); ; n++ {
-		if eventstore.PartitionOf(fmt.Sprint(prefix, n), partitions) == eventstore.PartitionOf("till-slow", partitions) {
+		if protocol.PartitionOf(fmt.Sprint(prefix, n), partitions) == protocol.PartitionOf("till-slow", partitions) {
 			return fmt.Sprint(n)
 		}
 	}

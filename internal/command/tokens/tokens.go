@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/tokens/wide"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // maxStreams is the number of streams that a mark can list.
@@ -30,7 +31,7 @@ func (b *Builder) Add(stream eventstore.StreamID, partition int, position int64)
 	m := b.marks[partition]
 	m.Partition, m.Position = partition, eventstore.PositionAt(max(position, m.Position.Ordinal()))
 	if len(m.Streams) <= maxStreams { // one more makes it a mark of any stream
-		if hash := eventstore.StreamHash(stream); !slices.Contains(m.Streams, hash) {
+		if hash := protocol.StreamHash(stream); !slices.Contains(m.Streams, hash) {
 			m.Streams = append(m.Streams, hash)
 		}
 	}
@@ -48,7 +49,7 @@ func Of(epoch uuid.UUID, stream eventstore.StreamID, partition int, position int
 		return eventstore.Token{}
 	}
 	return eventstore.MakeToken(epoch, eventstore.Mark{
-		Partition: partition, Position: eventstore.PositionAt(position), Streams: []uint32{eventstore.StreamHash(stream)},
+		Partition: partition, Position: eventstore.PositionAt(position), Streams: []uint32{protocol.StreamHash(stream)},
 	})
 }
 

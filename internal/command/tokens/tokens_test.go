@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 func TestTextFitsAHeaderAndCoversEveryStream(t *testing.T) {
@@ -28,7 +29,7 @@ func TestTextFitsAHeaderAndCoversEveryStream(t *testing.T) {
 			}
 			for n := range streams {
 				m := token.Marks()[n%partitions]
-				if m.Partition != n%partitions || m.Position.Ordinal() < 1<<60+int64(n) || m.Streams != nil && !slices.Contains(m.Streams, eventstore.StreamHash(stream(n))) {
+				if m.Partition != n%partitions || m.Position.Ordinal() < 1<<60+int64(n) || m.Streams != nil && !slices.Contains(m.Streams, protocol.StreamHash(stream(n))) {
 					t.Fatalf("%d streams in %d partitions: the mark %v does not cover stream %d", streams, partitions, m, n)
 				}
 			}

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/tagsql"
 )
 
@@ -146,10 +147,10 @@ func describeFailure(e eventstore.RecordedEvent, err error) string {
 }
 
 // read returns the first events that are stored under one of types in (after, through].
-func (a Admin) read(ctx context.Context, tx pgx.Tx, types []string, after, through int64) (eventstore.Page, error) {
+func (a Admin) read(ctx context.Context, tx pgx.Tx, types []string, after, through int64) (protocol.Page, error) {
 	last, count, err := a.log(tx).Step(ctx, after, through, batchScan)
 	if err != nil {
-		return eventstore.Page{}, err
+		return protocol.Page{}, err
 	}
 	if count == batchScan {
 		through = last

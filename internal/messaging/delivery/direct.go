@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -53,7 +54,7 @@ func (d *Direct) Schema() string { return d.sub.Schema() }
 func (d *Direct) CatchesUpFrom() consumer.Source { return d.sub.CatchesUpFrom() }
 
 // ReadPage reads a page of the topic. See [Subscription.ReadPage].
-func (d *Direct) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (d *Direct) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	page, err := d.sub.ReadPage(ctx, after, f, limit)
 	var lost *outbox.LostError
 	if name := d.reader.Load(); name != nil && errors.As(err, &lost) {

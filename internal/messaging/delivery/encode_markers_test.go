@@ -8,7 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -108,6 +108,6 @@ func TestFormatPageShowsAMarker(t *testing.T) {
 		shown[name] = strings.TrimSpace(value)
 	}
 	m := typicalEvent()
-	m.Partition = eventstore.PartitionOf(m.PartitionKey, 64)
+	m.Partition = protocol.PartitionOf(m.PartitionKey, 64)
 	compareHeaders(t, newEncoder(testEpoch, "day book").encodeSkip(m, at(1200)).Metadata, shown)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -91,7 +92,7 @@ func TestEnqueueStoresEveryField(t *testing.T) {
 	if err != nil || len(got) != 2 {
 		t.Fatalf("got %d rows, %v; want 2", len(got), err)
 	}
-	headers, err := eventstore.DecodeHeaders(got[0].headers)
+	headers, err := protocol.DecodeHeaders(got[0].headers)
 	if err != nil || headers["a"] != "own" || headers["b"] != "ctx" || len(headers) != 2 {
 		t.Errorf("headers %q, %v", headers, err)
 	}
@@ -101,14 +102,14 @@ func TestEnqueueStoresEveryField(t *testing.T) {
 	a, b := got[0], got[1]
 	a.headers, a.data, b.headers, b.data = nil, nil, nil, nil
 	want := row{
-		first: a.first, last: a.first, partition: eventstore.PartitionOf(full.Key, eventstore.DefaultPartitions), schemaVersion: 3, flags: -9,
+		first: a.first, last: a.first, partition: protocol.PartitionOf(full.Key, eventstore.DefaultPartitions), schemaVersion: 3, flags: -9,
 		topic: full.Topic, key: full.Key, typ: full.Type, contentType: "text/plain", tenant: "acme", corr: "c", caus: "p", actor: "ada", id: testID,
 	}
 	if fmt.Sprint(a) != fmt.Sprint(want) {
 		t.Errorf("row\n%+v\nwant\n%+v", a, want)
 	}
 	want = row{
-		first: b.first, last: b.first, partition: eventstore.PartitionOf("k", eventstore.DefaultPartitions), schemaVersion: 1,
+		first: b.first, last: b.first, partition: protocol.PartitionOf("k", eventstore.DefaultPartitions), schemaVersion: 1,
 		topic: "t", key: "k", typ: "x", contentType: "application/octet-stream", tenant: "acme", actor: "nobody", id: b.id,
 	}
 	if fmt.Sprint(b) != fmt.Sprint(want) || b.id.Version() != 7 || got[1].data == nil || b.first <= a.first {
@@ -275,7 +276,7 @@ func TestEnqueueIntoAnotherSchema(t *testing.T) {
 	if got := stored(t, pool, schema); len(got) != 1 {
 		t.Errorf("stored %v, want one message", got)
 	}
-	if got, want := queryValue[int](t, pool, `SELECT partition FROM "Other-Store".outbox`), eventstore.PartitionOf("key", 3); got != want {
+	if got, want := queryValue[int](t, pool, `SELECT partition FROM "Other-Store".outbox`), protocol.PartitionOf("key", 3); got != want {
 		t.Errorf("partition %d, want %d", got, want)
 	}
 	tx = begin(t, pool, pgx.TxOptions{})

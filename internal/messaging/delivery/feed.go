@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -309,7 +310,7 @@ func (f *feed) withMarks(batch consumer.Batch) consumer.Batch {
 func (f *feed) fillGap(ctx context.Context) (consumer.Batch, error) {
 	missing := f.gap
 	after := f.read[missing.partition]
-	page, err := f.sub.rows.ReadPage(ctx, eventstore.OutboxQuery{
+	page, err := f.sub.rows.ReadPage(ctx, protocol.OutboxQuery{
 		Topic: f.sub.cfg.Topic, Partition: missing.partition, After: after, UpTo: missing.upTo, Limit: f.follower.Limit, PageBytes: pagesize.Bytes,
 	})
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/messaging/cloudevent"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -28,7 +29,7 @@ func TestFormatPageShowsAMessage(t *testing.T) {
 		shown[name] = strings.TrimSpace(value)
 	}
 	m := typicalEvent()
-	m.Partition = eventstore.PartitionOf(m.PartitionKey, 64)
+	m.Partition = protocol.PartitionOf(m.PartitionKey, 64)
 	msg := newEncoder(testEpoch, "day book").encode(m, at(1200))
 	compareHeaders(t, msg.Metadata, shown)
 	if string(msg.Payload) != strings.TrimSpace(payload) || msg.UUID != shown[outbox.HeaderID] {

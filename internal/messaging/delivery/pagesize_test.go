@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -56,7 +57,7 @@ type twoPerPage struct {
 	t *testing.T
 }
 
-func (r twoPerPage) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (r twoPerPage) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	page, err := r.Rows.ReadPage(ctx, q)
 	if len(page.Messages) > 2 {
 		r.t.Errorf("a page has %d messages", len(page.Messages))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/projection/projector"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -165,7 +166,7 @@ func TestRejectedMessageBlocksOnlyItsKey(t *testing.T) {
 // streamIDsIn returns the IDs of n streams of category "routed" in a partition.
 func streamIDsIn(partition, n int) (ids []string) {
 	for i := 0; len(ids) < n; i++ {
-		if eventstore.PartitionOf(fmt.Sprint("routed-s", i), 64) == partition {
+		if protocol.PartitionOf(fmt.Sprint("routed-s", i), 64) == partition {
 			ids = append(ids, fmt.Sprint("s", i))
 		}
 	}

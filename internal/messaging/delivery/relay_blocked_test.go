@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -128,7 +129,7 @@ func checkEqual(t *testing.T, what string, got, want []string) {
 // keysIn returns n keys that belong to one partition.
 func keysIn(partition, partitions, n int) (keys []string) {
 	for i := 0; len(keys) < n; i++ {
-		if key := fmt.Sprint("key-", i); eventstore.PartitionOf(key, partitions) == partition {
+		if key := fmt.Sprint("key-", i); protocol.PartitionOf(key, partitions) == partition {
 			keys = append(keys, key)
 		}
 	}
@@ -394,7 +395,7 @@ func (w *relayFixture) checkSubscription(sent []record, n int, seed uint64) {
 		raw = append(raw, m)
 	}
 	t := w.t.(*testing.T)
-	rows, err := w.store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Topic: "t", Partition: eventstore.AllPartitions, Limit: 10 * n})
+	rows, err := w.store.Outbox().ReadPage(t.Context(), protocol.OutboxQuery{Topic: "t", Partition: protocol.AllPartitions, Limit: 10 * n})
 	if err != nil || len(rows.Messages) != n {
 		t.Fatalf("%d messages are stored, want %d: %v", len(rows.Messages), n, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
@@ -69,7 +70,7 @@ func (c Config) validate(f *service.ConfigErrors) {
 	f.Require(err == nil, "%w", err)
 	service.InRange(f, "Config.Lanes", c.Lanes, 1, maxLanes, defaultLanes)
 	for _, topic := range c.HeadTopics {
-		err := eventstore.ValidateRoutes([]eventstore.Route{{Topic: topic}})
+		err := protocol.ValidateRoutes([]eventstore.Route{{Topic: topic}})
 		f.Require(err == nil, "Config.HeadTopics: %w", err)
 	}
 	for _, pattern := range c.LocalTopics {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -45,8 +46,8 @@ type publishLoop struct {
 	publishFailed bool                // publishing has failed partway through a page, so the loop must not commit
 	refreshedAt   time.Time           // when the topics were last refreshed
 
-	remainder eventstore.OutboxPage // the part of a page that limitPage cut off
-	prefetch  chan pageResult       // delivers the next page; nil if no prefetch is running
+	remainder protocol.OutboxPage // the part of a page that limitPage cut off
+	prefetch  chan pageResult     // delivers the next page; nil if no prefetch is running
 	readers   sync.WaitGroup
 	stop      context.CancelFunc
 	ctx       context.Context

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // lockableRows counts reads, and holds them back while it is locked.
@@ -18,7 +19,7 @@ type lockableRows struct {
 	reads atomic.Int64
 }
 
-func (r *lockableRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (r *lockableRows) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	r.RLock()
 	defer r.RUnlock()
 	r.reads.Add(1)

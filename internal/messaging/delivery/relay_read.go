@@ -9,11 +9,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
 type pageResult struct {
-	page    eventstore.OutboxPage
+	page    protocol.OutboxPage
 	began   time.Time
 	highest eventstore.Position // the result of Rows.Highest when the read began
 	err     error
@@ -24,15 +25,15 @@ type pageResult struct {
 //
 // It fails if cleanup has removed rows that this relay has not read, which can happen after the process was frozen. The
 // remaining messages would then be published with wrong predecessors.
-func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, error) {
+func (l *publishLoop) nextPage(ctx context.Context) (protocol.OutboxPage, error) {
 	if len(l.remainder.Messages) > 0 {
 		page := l.remainder
-		l.remainder = eventstore.OutboxPage{}
+		l.remainder = protocol.OutboxPage{}
 		return page, nil
 	}
 	if l.atEnd {
 		if due, err := l.wait(ctx); err != nil || due {
-			return eventstore.OutboxPage{Through: l.through}, err
+			return protocol.OutboxPage{Through: l.through}, err
 		}
 	}
 	var r pageResult
@@ -41,7 +42,7 @@ func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, erro
 		select {
 		case r = <-l.prefetch:
 		case <-ctx.Done():
-			return eventstore.OutboxPage{}, ctx.Err()
+			return protocol.OutboxPage{}, ctx.Err()
 		}
 		l.prefetch = nil
 	case l.atEnd:
@@ -60,7 +61,7 @@ func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, erro
 			"or the rows of %q were removed by hand: in that case set segments.floor to that position", r.page.Cleaned, relayName)
 	}
 	if r.err != nil {
-		return eventstore.OutboxPage{}, r.err
+		return protocol.OutboxPage{}, r.err
 	}
 	l.read = r.page.Through
 	l.atEnd = !full
@@ -75,7 +76,7 @@ func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, erro
 // limitPage shortens a page so that Config.MaxParked is not exceeded even if the broker rejects every message in it.
 // The rest becomes the next page. The limit must not be reached in the middle of a page, because blocked keys are
 // committed only at its end. Messages with the same position stay together, even if they exceed the limit.
-func (l *publishLoop) limitPage(page eventstore.OutboxPage) eventstore.OutboxPage {
+func (l *publishLoop) limitPage(page protocol.OutboxPage) protocol.OutboxPage {
 	l.extraKeys = 0
 	room := l.keysLeft()
 	if room <= 0 || len(page.Messages) <= room {
@@ -101,14 +102,14 @@ func (l *publishLoop) limitPage(page eventstore.OutboxPage) eventstore.OutboxPag
 
 // readPage reads the segment's messages after a position.
 func (l *publishLoop) readPage(after eventstore.Position) pageResult {
-	q := eventstore.OutboxQuery{Partition: l.first, LastPartition: l.last, After: after, Limit: l.cfg.BatchSize}
+	q := protocol.OutboxQuery{Partition: l.first, LastPartition: l.last, After: after, Limit: l.cfg.BatchSize}
 	if l.first == 0 && l.last == math.MaxInt32 { // the only segment
-		q.Partition, q.LastPartition = eventstore.AllPartitions, 0
+		q.Partition, q.LastPartition = protocol.AllPartitions, 0
 	}
 	return readPage(l.ctx, l.rows, q)
 }
 
-func readPage(ctx context.Context, rows Rows, q eventstore.OutboxQuery) pageResult {
+func readPage(ctx context.Context, rows Rows, q protocol.OutboxQuery) pageResult {
 	q.PageBytes = pagesize.Bytes
 	began := time.Now()
 	highest := rows.Highest()

@@ -9,8 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore"
-
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -198,7 +197,7 @@ type readCountingRows struct {
 	reads atomic.Int64
 }
 
-func (l *readCountingRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (l *readCountingRows) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	l.reads.Add(1)
 	return l.Rows.ReadPage(ctx, q)
 }

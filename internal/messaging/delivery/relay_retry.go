@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -153,7 +154,7 @@ func (l *publishLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.
 		return nil, nil, err
 	}
 	after := eventstore.PositionAt(key.First.Ordinal() - 1)
-	page, err := l.rows.ReadPage(l.term.Work, eventstore.OutboxQuery{
+	page, err := l.rows.ReadPage(l.term.Work, protocol.OutboxQuery{
 		Topic: key.Topic, Partition: key.Partition, PartitionKey: key.PartitionKey, After: after, UpTo: l.through, Limit: drainPage,
 		PageBytes: pagesize.Bytes,
 	})
@@ -249,7 +250,7 @@ func (l *publishLoop) predecessor(m *eventstore.OutboxMessage, after eventstore.
 // lastIn returns the position of the last message of m's topic and partition in (after, upTo], or zero.
 func (l *publishLoop) lastIn(m *eventstore.OutboxMessage, after, upTo eventstore.Position) (last eventstore.Position, err error) {
 	for after.Before(upTo) {
-		page, err := l.rows.ReadPage(l.term.Work, eventstore.OutboxQuery{
+		page, err := l.rows.ReadPage(l.term.Work, protocol.OutboxQuery{
 			Topic: m.Topic, Partition: m.Partition, After: after, UpTo: upTo, Limit: l.cfg.BatchSize, PageBytes: pagesize.Bytes,
 		})
 		if err != nil {

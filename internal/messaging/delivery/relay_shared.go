@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
@@ -141,7 +142,7 @@ func (t *sharedReader) read(ctx context.Context, after eventstore.Position) page
 		t.reads[after] = r
 		following := t.following
 		t.busy.Go(func() {
-			page := readPage(following, t.rows, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: t.limit})
+			page := readPage(following, t.rows, protocol.OutboxQuery{Partition: protocol.AllPartitions, After: after, Limit: t.limit})
 			t.mu.Lock()
 			defer t.mu.Unlock()
 			r.pageResult, r.finished = page, true

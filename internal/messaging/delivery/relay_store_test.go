@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
@@ -65,7 +65,7 @@ type countedRows struct {
 	alive, most atomic.Int64
 }
 
-func (c *countedRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (c *countedRows) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	page, err := c.Rows.ReadPage(ctx, q)
 	if err == nil && len(page.Messages) > 0 {
 		now := c.alive.Add(1)
@@ -171,9 +171,9 @@ type failingRows struct {
 	fail atomic.Bool
 }
 
-func (f *failingRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (f *failingRows) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	if f.fail.Load() {
-		return eventstore.OutboxPage{}, errors.New("the store is unavailable")
+		return protocol.OutboxPage{}, errors.New("the store is unavailable")
 	}
 	return f.Rows.ReadPage(ctx, q)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Rows gives relays and subscriptions access to the outbox of a store. *postgres.Outbox implements it. Call
@@ -22,7 +23,7 @@ type Rows interface {
 	// ReadPage returns the messages that q selects, and the position up to which the page is complete. A page may be
 	// empty although more messages follow, so continue from its Through until that stops advancing. A position beyond
 	// the end of the log yields an error that matches [eventstore.ErrHistory].
-	ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error)
+	ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error)
 	// Wait returns nil when there may be messages after a position, or when it is time to poll. It returns the error of
 	// ctx if ctx ends first.
 	Wait(ctx context.Context, after eventstore.Position) error
@@ -31,7 +32,7 @@ type Rows interface {
 	// Clean removes the messages that the relay has published and all subscribers have processed. It does not wait for
 	// a subscriber that is behind by more than retention, but marks that subscriber as lost. Several processes may call
 	// it at once.
-	Clean(ctx context.Context, retention time.Duration) (eventstore.CleanReport, error)
+	Clean(ctx context.Context, retention time.Duration) (protocol.CleanReport, error)
 	// Highest returns the highest position that this process knows to be committed, without a query. SafeHead refreshes
 	// it.
 	Highest() eventstore.Position

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/messaging/subscribe"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -153,20 +154,20 @@ func (s *Subscription) Schema() string { return s.rows.Schema() }
 
 // ReadPage reads a page of the topic without the broker: from [SubscriptionConfig.CatchUp] if that is set, and
 // otherwise from the outbox. It returns a [*outbox.LostError] if cleanup has removed messages after the given position.
-func (s *Subscription) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (s *Subscription) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	if s.cfg.CatchUp != nil {
 		return s.cfg.CatchUp.ReadPage(ctx, after, f, limit)
 	}
-	page, err := s.rows.ReadPage(ctx, eventstore.OutboxQuery{
-		Topic: s.cfg.Topic, Partition: eventstore.AllPartitions, After: after, Limit: limit, PageBytes: f.PageBytes,
+	page, err := s.rows.ReadPage(ctx, protocol.OutboxQuery{
+		Topic: s.cfg.Topic, Partition: protocol.AllPartitions, After: after, Limit: limit, PageBytes: f.PageBytes,
 	})
 	switch {
 	case err != nil:
-		return eventstore.Page{}, err
+		return protocol.Page{}, err
 	case page.Cleaned.After(after):
-		return eventstore.Page{}, consumer.Stop(s.lostError(after, page.Cleaned))
+		return protocol.Page{}, consumer.Stop(s.lostError(after, page.Cleaned))
 	}
-	return eventstore.Page{Events: filterEvents(page.Messages, f), Through: page.Through}, nil
+	return protocol.Page{Events: filterEvents(page.Messages, f), Through: page.Through}, nil
 }
 
 // Wait blocks until there may be messages after a position, or until ctx ends.

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -65,7 +66,7 @@ func (r *fakeRows) clean(upTo int64) {
 	r.messages = slices.DeleteFunc(slices.Clone(r.messages), func(m eventstore.OutboxMessage) bool { return m.Position.Ordinal() <= upTo })
 }
 
-func (r *fakeRows) ReadPage(_ context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (r *fakeRows) ReadPage(_ context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.reads++
@@ -74,15 +75,15 @@ func (r *fakeRows) ReadPage(_ context.Context, q eventstore.OutboxQuery) (events
 		upTo = eventstore.PositionAt(r.head)
 	}
 	if q.After.Ordinal() > r.head {
-		return eventstore.OutboxPage{}, &eventstore.HistoryError{Reason: "beyond the end", Remedy: "none"}
+		return protocol.OutboxPage{}, &eventstore.HistoryError{Reason: "beyond the end", Remedy: "none"}
 	}
-	page := eventstore.OutboxPage{Through: upTo, Cleaned: eventstore.PositionAt(r.cleaned)}
+	page := protocol.OutboxPage{Through: upTo, Cleaned: eventstore.PositionAt(r.cleaned)}
 	if upTo.Before(q.After) {
 		page.Through = q.After
 	}
 	for _, m := range r.messages {
 		if !m.Position.After(q.After) || m.Position.After(upTo) || q.Topic != "" && m.Topic != q.Topic ||
-			q.Partition != eventstore.AllPartitions && m.Partition != q.Partition {
+			q.Partition != protocol.AllPartitions && m.Partition != q.Partition {
 			continue
 		}
 		if len(page.Messages) == q.Limit {
@@ -115,8 +116,8 @@ func (r *fakeRows) SafeHead(context.Context) (eventstore.Position, error) {
 	return eventstore.PositionAt(r.head), nil
 }
 
-func (r *fakeRows) Clean(context.Context, time.Duration) (eventstore.CleanReport, error) {
-	return eventstore.CleanReport{}, nil
+func (r *fakeRows) Clean(context.Context, time.Duration) (protocol.CleanReport, error) {
+	return protocol.CleanReport{}, nil
 }
 
 func (r *fakeRows) Highest() eventstore.Position { return r.end() }

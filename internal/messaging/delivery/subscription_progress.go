@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -82,7 +83,7 @@ func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) 
 	if s.rows.Wait(ctx, after) == nil {
 		// Wait blocks again only after a call of ReadPage; SafeHead does not have that effect. The query names a
 		// partition that does not exist, so it reads no payload.
-		q := eventstore.OutboxQuery{Partition: s.rows.Partitions(), After: after, Limit: 1}
+		q := protocol.OutboxQuery{Partition: s.rows.Partitions(), After: after, Limit: 1}
 		if page, err := s.rows.ReadPage(ctx, q); err == nil {
 			return page.Through
 		}

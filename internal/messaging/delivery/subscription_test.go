@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -476,10 +477,10 @@ type lateRows struct {
 	refused atomic.Int64
 }
 
-func (r *lateRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (r *lateRows) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	if r.late.Load() {
 		r.refused.Add(1)
-		return eventstore.OutboxPage{Through: q.After}, nil
+		return protocol.OutboxPage{Through: q.After}, nil
 	}
 	return r.fakeRows.ReadPage(ctx, q)
 }

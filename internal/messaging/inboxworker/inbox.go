@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -129,8 +130,8 @@ func (s source) Follow(ctx context.Context, f consumer.Follower) (consumer.Feed,
 }
 
 // ReadPage implements [consumer.Source]. There is no log to read.
-func (s source) ReadPage(context.Context, eventstore.Position, eventstore.Filter, int) (eventstore.Page, error) {
-	return eventstore.Page{}, errors.New("inbox: read: there is no access to the log")
+func (s source) ReadPage(context.Context, eventstore.Position, eventstore.Filter, int) (protocol.Page, error) {
+	return protocol.Page{}, errors.New("inbox: read: there is no access to the log")
 }
 
 // Wait implements [consumer.Source].

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	relays "github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -215,7 +216,7 @@ func TestRejectedMessageFromRelayToInbox(t *testing.T) {
 	stop := open()
 	good := ""
 	for i := 0; good == ""; i++ { // find another key in the same partition
-		if key := fmt.Sprint("good-", i); eventstore.PartitionOf(key, 64) == eventstore.PartitionOf("bad", 64) {
+		if key := fmt.Sprint("good-", i); protocol.PartitionOf(key, 64) == protocol.PartitionOf("bad", 64) {
 			good = key
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -36,7 +37,7 @@ func (f *feed) parkUnreadable(s *step, dl delivery, cause error) {
 	in.state.refused.Add(1)
 	err := &inbox.UnreadableError{Message: dl.msg.UUID, Err: cause}
 	in.state.logUnreadable(in.now(), err)
-	headers, _ := eventstore.EncodeHeaders(dl.msg.Metadata) // a map of strings always encodes
+	headers, _ := protocol.EncodeHeaders(dl.msg.Metadata) // a map of strings always encodes
 	sum := sha256.New()
 	for _, part := range [][]byte{[]byte(dl.msg.UUID), headers, dl.msg.Payload} {
 		_ = binary.Write(sum, binary.BigEndian, uint64(len(part))) // writing to a hash never fails

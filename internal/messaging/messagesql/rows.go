@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 const (
@@ -67,7 +68,7 @@ func Prepare(ctx context.Context, messages ...Message) ([]Row, error) {
 		if err != nil {
 			return nil, asMessageError(i, err)
 		}
-		headers, err := eventstore.EncodeHeaders(e.Metadata.Headers)
+		headers, err := protocol.EncodeHeaders(e.Metadata.Headers)
 		if err != nil {
 			return nil, err
 		}
@@ -140,7 +141,7 @@ func (r *Row) tenantHash() string {
 	return keyHash(r.tenantKey())
 }
 
-// keyHash returns the hash of [eventstore.PartitionOf] in decimal. The SQL function partition_of would compute it byte by
+// keyHash returns the hash of [protocol.PartitionOf] in decimal. The SQL function partition_of would compute it byte by
 // byte in PL/pgSQL.
 func keyHash(key string) string {
 	h := fnv.New64a()

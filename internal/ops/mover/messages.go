@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 )
@@ -105,7 +106,7 @@ func (c *copier) adaptMessages(ctx context.Context, k progress.BlockedKey, messa
 		m := &messages[placed]
 		placed++
 		m.Position = e.Position
-		m.Partition = eventstore.PartitionOf(m.PartitionKey, c.to.Store.Partitions())
+		m.Partition = protocol.PartitionOf(m.PartitionKey, c.to.Store.Partitions())
 		t.addMessage(m)
 	}
 	if placed < len(messages) {

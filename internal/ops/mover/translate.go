@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // translation replaces the values in a batch of rows that have a meaning only in the source.
@@ -155,14 +156,14 @@ func (t *translation) addInput(r row) {
 // markQueuedAgain makes the target's dispatcher read a command's failed attempts, and keeps receivers from dropping the
 // command or its reply as a repetition.
 func markQueuedAgain(encoded *[]byte) error {
-	stored, err := eventstore.DecodeHeaders(*encoded)
+	stored, err := protocol.DecodeHeaders(*encoded)
 	if err != nil {
 		return err
 	}
 	headers := map[string]string{}
 	maps.Copy(headers, stored)
 	headers[commandadmin.HeaderRetried] = uuid.NewString()
-	*encoded, err = eventstore.EncodeHeaders(headers)
+	*encoded, err = protocol.EncodeHeaders(headers)
 	return err
 }
 

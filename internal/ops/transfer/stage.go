@@ -24,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -223,7 +224,7 @@ func (in *input) addEvent(e event) (row []any, _ error) {
 			cleartext = append(cleartext, tenancy.Prefix(tenant, safetext.Clean(cmp.Or(v.Subject(), tenancy.Trim(tenant, id)))))
 		}
 	}
-	headers, err := eventstore.EncodeHeaders(e.Headers)
+	headers, err := protocol.EncodeHeaders(e.Headers)
 	return []any{
 		in.line, "event", nil, data, e.Stream, e.Tenant, e.Type, e.Actor, pgtype.Int8{Int64: e.Version, Valid: e.Version > 0}, pgtype.UUID{Bytes: e.ID, Valid: e.ID != uuid.Nil},
 		pgtype.Timestamptz{Time: e.RecordedAt, Valid: !e.RecordedAt.IsZero()}, e.SchemaVersion, e.Flags, e.PartitionKey, e.ContentType,

@@ -5,9 +5,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/rowswap"
 )
 
@@ -20,7 +20,7 @@ func (b Build) HasUniqueIndex(ctx context.Context, db pgsql.DB) (has bool, err e
 }
 
 // completeHistory extends a page of past events to the end of its last append, if b has a unique index.
-func completeHistory(ctx context.Context, tx pgx.Tx, b Build, page *eventstore.Page) error {
+func completeHistory(ctx context.Context, tx pgx.Tx, b Build, page *protocol.Page) error {
 	end := page.Through.Ordinal()
 	if end >= b.Target || len(page.Events) == 0 {
 		return nil

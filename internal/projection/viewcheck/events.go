@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -118,7 +119,7 @@ func (a applied) continues(earlier applied) bool {
 
 // eachPage calls f with the applied events after one position and up to another. If streams is not nil, it reads only
 // their events. Without a Source, f must not use db.
-func (w Worker) eachPage(ctx context.Context, db pgsql.DB, streams *eventlog.Selection, a applied, after, end int64, f func(eventstore.Page) error) error {
+func (w Worker) eachPage(ctx context.Context, db pgsql.DB, streams *eventlog.Selection, a applied, after, end int64, f func(protocol.Page) error) error {
 	for page, err := range w.pages(ctx, db, streams, max(after, a.start), end) {
 		if err != nil {
 			return err
@@ -150,7 +151,7 @@ func (w Worker) eachPage(ctx context.Context, db pgsql.DB, streams *eventlog.Sel
 
 // pages yields the events of the view's types after one position, at least up to another. For an inline view, these are
 // the committed events that are not queued. Unlike a source, it then reads beyond the safe head.
-func (w Worker) pages(ctx context.Context, db pgsql.DB, streams *eventlog.Selection, after, end int64) iter.Seq2[eventstore.Page, error] {
+func (w Worker) pages(ctx context.Context, db pgsql.DB, streams *eventlog.Selection, after, end int64) iter.Seq2[protocol.Page, error] {
 	log := eventlog.Reader{DB: db, Schema: w.Build.Store}
 	q := eventlog.Query{After: after, Through: end, Types: w.readTypes(), Limit: pageEvents}
 	if w.Build.IsInline() {
@@ -163,9 +164,9 @@ func (w Worker) pages(ctx context.Context, db pgsql.DB, streams *eventlog.Select
 	if w.Source == nil {
 		return log.Stream(ctx, q)
 	}
-	return func(yield func(eventstore.Page, error) bool) {
+	return func(yield func(protocol.Page, error) bool) {
 		for q.After < end {
-			var page eventstore.Page
+			var page protocol.Page
 			var err error
 			if w.Build.IsInline() {
 				page, err = log.Scan(ctx, q)
@@ -186,7 +187,7 @@ func (w Worker) readTypes() []string {
 }
 
 // readSource waits for a page that reaches beyond a position.
-func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page, error) {
+func (w Worker) readSource(ctx context.Context, position int64) (protocol.Page, error) {
 	after := eventstore.PositionAt(position)
 	for {
 		page, err := w.Source.ReadPage(ctx, after, eventstore.Filter{Types: w.readTypes(), PageBytes: pagesize.Bytes}, pageEvents)

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -153,7 +154,7 @@ func (p *pass) foldRecent(ctx context.Context) error {
 
 // read passes the scope's applied events in (after, end] to fold.
 func (p *pass) read(ctx context.Context, db pgsql.DB, a applied, after, end int64, fold func([]eventstore.RecordedEvent) error) error {
-	return p.eachPage(ctx, db, p.scope.streams, a, after, end, func(page eventstore.Page) error {
+	return p.eachPage(ctx, db, p.scope.streams, a, after, end, func(page protocol.Page) error {
 		for i := range page.Events {
 			if tenant := tenancy.Of(&page.Events[i].EventData); tenant != "" && p.scope.streams != nil {
 				p.witnesses[tenant] = page.Events[i].Position.Ordinal()

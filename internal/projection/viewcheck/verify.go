@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -174,7 +175,7 @@ func (c comparison) run(ctx context.Context, tx pgx.Tx) (count int64, _ error) {
 		}
 		width = min(width, Hashes-from)
 		rows.SelectHashes(from, from+width)
-		err := c.eachPage(ctx, tx, c.streams, c.applied, 0, end, func(page eventstore.Page) error {
+		err := c.eachPage(ctx, tx, c.streams, c.applied, 0, end, func(page protocol.Page) error {
 			if c.seen != nil {
 				c.seen(page.Events)
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // instance is a locked instance and its pending changes.
@@ -321,8 +322,8 @@ func (t *txn) startSpan(ctx context.Context, inst *instance, in *input) (context
 		trigger = slog.String("daybook.saga.action", in.Action.Name)
 	default:
 		op.Name, op.Kind, trigger = "daybook.timer "+t.name, instrument.Consumer, slog.String("daybook.timer.name", in.Timer)
-		op.Cause.Headers, _ = eventstore.DecodeHeaders(in.timerPayload) // unreadable headers start a new trace
-		op.Cause.Age = t.Now.Sub(inst.Header.StartedAt)                 // with the timer's own age, a periodic timer would extend its trace forever
+		op.Cause.Headers, _ = protocol.DecodeHeaders(in.timerPayload) // unreadable headers start a new trace
+		op.Cause.Age = t.Now.Sub(inst.Header.StartedAt)               // with the timer's own age, a periodic timer would extend its trace forever
 	}
 	ctx, span := hooks.Tracer.Start(ctx, op)
 	if span.Recording() {

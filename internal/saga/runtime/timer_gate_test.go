@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -186,9 +187,9 @@ func TestFirstUnprocessed(t *testing.T) {
 // fixedLog is a source whose event n has position n+1.
 type fixedLog []eventstore.RecordedEvent
 
-func (l fixedLog) ReadPage(_ context.Context, after eventstore.Position, _ eventstore.Filter, limit int) (eventstore.Page, error) {
+func (l fixedLog) ReadPage(_ context.Context, after eventstore.Position, _ eventstore.Filter, limit int) (protocol.Page, error) {
 	end := min(int(after.Ordinal())+limit, len(l))
-	return eventstore.Page{Events: l[after.Ordinal():end], Through: eventstore.PositionAt(int64(end))}, nil
+	return protocol.Page{Events: l[after.Ordinal():end], Through: eventstore.PositionAt(int64(end))}, nil
 }
 
 func (fixedLog) Wait(ctx context.Context, _ eventstore.Position) error {

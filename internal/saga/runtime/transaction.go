@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -264,7 +265,7 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 				continue
 			}
 			t.timerSoon = t.timerSoon || t.timers.NeedsWake(cmp.Or(timer.From, t.Now).Add(timer.After).Sub(t.Now))
-			trace, _ := eventstore.EncodeHeaders(timer.trace) // strings always encode
+			trace, _ := protocol.EncodeHeaders(timer.trace) // strings always encode
 			set = append(set, timers.Setting{
 				Queue: queue, Name: name, Tenant: inst.Header.KeyTenant, After: timer.After, From: timer.From, Spread: timer.Spread,
 				Description: safetext.Clean(timer.Description), Payload: trace,

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/saga"
@@ -275,12 +276,12 @@ func (p *fakeSender) reply(command uuid.UUID, state flow.ReplyState) {
 	p.more = make(chan struct{})
 }
 
-func (p *fakeSender) ReadPage(_ context.Context, after eventstore.Position, _ eventstore.Filter, limit int) (eventstore.Page, error) {
+func (p *fakeSender) ReadPage(_ context.Context, after eventstore.Position, _ eventstore.Filter, limit int) (protocol.Page, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	from := min(int(after.Ordinal()), len(p.replies))
 	to := min(from+limit, len(p.replies))
-	return eventstore.Page{Events: slices.Clone(p.replies[from:to]), Through: eventstore.PositionAt(int64(to))}, nil
+	return protocol.Page{Events: slices.Clone(p.replies[from:to]), Through: eventstore.PositionAt(int64(to))}, nil
 }
 
 func (p *fakeSender) Wait(ctx context.Context, after eventstore.Position) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // columns holds the events of an append, one array per column.
@@ -32,7 +33,7 @@ func (c *columns) grow(n int) {
 }
 
 func (c *columns) add(stream string, k int, e eventstore.EventData) error {
-	headers, err := eventstore.EncodeHeaders(e.Metadata.Headers)
+	headers, err := protocol.EncodeHeaders(e.Metadata.Headers)
 	if err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (c *columns) add(stream string, k int, e eventstore.EventData) error {
 // Event returns a copy of the i-th event that was added, with the fields that are stored.
 func (r *Rows) Event(i int) eventstore.EventData {
 	c := &r.events
-	headers, _ := eventstore.DecodeHeaders(c.headers[i]) // add has encoded them
+	headers, _ := protocol.DecodeHeaders(c.headers[i]) // add has encoded them
 	return eventstore.EventData{
 		ID: c.ids[i].Bytes, Type: c.types[i], ContentType: c.contentTypes[i], SchemaVersion: int(c.schemaVersions[i]),
 		Flags: eventstore.Flags(c.flags[i]), Data: bytes.Clone(c.data[i]),

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Needs names the parts of events that a reader needs besides the position, the type, the stream, the tenant and the payload.
@@ -207,7 +208,7 @@ func (b *Block) Details(i int, e *eventstore.RecordedEvent) (err error) {
 	e.Metadata.CorrelationID, e.Metadata.CausationID, e.Metadata.Actor = b.cell(i, cellCorrelation), b.cell(i, cellCausation), b.cell(i, cellActor)
 	e.Metadata.Headers = nil
 	if headers := b.cell(i, cellHeaders); headers != "" {
-		e.Metadata.Headers, err = eventstore.DecodeHeaders([]byte(headers))
+		e.Metadata.Headers, err = protocol.DecodeHeaders([]byte(headers))
 	}
 	return err
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // ErrCapped reports an event that was too large for [CappedColumns].
@@ -112,7 +113,7 @@ func (d *Decoder) decode(e *eventstore.RecordedEvent, rows pgx.Rows, before []an
 	e.Type, e.ContentType = d.internedText(raw, colType), d.internedText(raw, colContentType)
 	e.Metadata.Tenant, e.Metadata.Actor = d.internedText(raw, colTenant), d.internedText(raw, colActor)
 	e.Metadata.CorrelationID, e.Metadata.CausationID = d.text(raw, colCorrelation), d.text(raw, colCausation)
-	if e.Metadata.Headers, err = eventstore.DecodeHeaders(headers); err != nil {
+	if e.Metadata.Headers, err = protocol.DecodeHeaders(headers); err != nil {
 		return fmt.Errorf("position %d: %w", e.Position.Ordinal(), err)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Unbounded is the upper bound of a range that extends to the end of the log.
@@ -77,13 +78,13 @@ func (q Query) sql(columns string) (sql string, args []any) {
 
 // Scan returns the first page of q. The page ends at q.Limit or [pagesize.Bytes], and the next one starts after its
 // Through. It fails with an [*eventstore.HistoryError] if a table partition in (q.After, q.Through] is missing.
-func (r Reader) Scan(ctx context.Context, q Query) (eventstore.Page, error) {
+func (r Reader) Scan(ctx context.Context, q Query) (protocol.Page, error) {
 	sql, args := q.sql("e.*")
 	events, err := r.Page(ctx, "position", sql, args...)
 	if err != nil {
-		return eventstore.Page{}, err
+		return protocol.Page{}, err
 	}
-	page := eventstore.Page{Events: events, Through: eventstore.PositionAt(q.end())}
+	page := protocol.Page{Events: events, Through: eventstore.PositionAt(q.end())}
 	if pagesize.Full(events, max(q.Limit, 1)) {
 		page.Through = events[len(events)-1].Position
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Selection is a set of streams whose events can be read without those of other streams.
@@ -51,12 +52,12 @@ const maxRecent = 10_000
 
 // ScanSelected yields all pages of q, restricted to the streams of s. It holds no connection while it yields. Every
 // append up to q.Through must have ended, or be irrelevant to the caller.
-func (r Reader) ScanSelected(ctx context.Context, s Selection, q Query) iter.Seq2[eventstore.Page, error] {
-	return func(yield func(eventstore.Page, error) bool) {
+func (r Reader) ScanSelected(ctx context.Context, s Selection, q Query) iter.Seq2[protocol.Page, error] {
+	return func(yield func(protocol.Page, error) bool) {
 		var listed []int64 // the selected positions in (q.After, listedThrough]
 		var listedThrough int64
 		for q.After < q.Through {
-			page := eventstore.Page{Through: eventstore.PositionAt(q.After)}
+			page := protocol.Page{Through: eventstore.PositionAt(q.After)}
 			var err error
 			switch {
 			case len(listed) > 0:

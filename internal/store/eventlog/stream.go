@@ -8,12 +8,13 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Stream yields all pages of q. Unlike [Reader.Scan], it reads many pages with one statement, so PostgreSQL sends the
 // next while the caller works. The caller must therefore not use the Reader's connection, nor keep a page's slice.
-func (r Reader) Stream(ctx context.Context, q Query) iter.Seq2[eventstore.Page, error] {
-	return func(yield func(eventstore.Page, error) bool) {
+func (r Reader) Stream(ctx context.Context, q Query) iter.Seq2[protocol.Page, error] {
+	return func(yield func(protocol.Page, error) bool) {
 		buffer := make([]eventstore.RecordedEvent, 0, q.Limit)
 		for q.After < q.Through {
 			part := q
@@ -26,7 +27,7 @@ func (r Reader) Stream(ctx context.Context, q Query) iter.Seq2[eventstore.Page, 
 			if err == nil {
 				err = r.check(ctx, part)
 			}
-			if !yield(eventstore.Page{Events: last, Through: eventstore.PositionAt(part.Through)}, err) || err != nil {
+			if !yield(protocol.Page{Events: last, Through: eventstore.PositionAt(part.Through)}, err) || err != nil {
 				return
 			}
 			q.After = part.Through
@@ -35,7 +36,7 @@ func (r Reader) Stream(ctx context.Context, q Query) iter.Seq2[eventstore.Page, 
 }
 
 // yieldFull yields a page whenever the rows have filled buffer, and returns the remaining events.
-func yieldFull(rows pgx.Rows, buffer []eventstore.RecordedEvent, yield func(eventstore.Page, error) bool) (_ []eventstore.RecordedEvent, stopped bool, _ error) {
+func yieldFull(rows pgx.Rows, buffer []eventstore.RecordedEvent, yield func(protocol.Page, error) bool) (_ []eventstore.RecordedEvent, stopped bool, _ error) {
 	defer rows.Close()
 	var d Decoder
 	for rows.Next() {
@@ -47,7 +48,7 @@ func yieldFull(rows pgx.Rows, buffer []eventstore.RecordedEvent, yield func(even
 		if len(buffer) < cap(buffer) && d.Bytes < pagesize.Bytes {
 			continue
 		}
-		if !yield(eventstore.Page{Events: buffer, Through: e.Position}, nil) {
+		if !yield(protocol.Page{Events: buffer, Through: e.Position}, nil) {
 			return nil, true, nil
 		}
 		buffer = buffer[:0]

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // tokenSpan limits [Reader.OfToken]: the positions in which it looks for the streams of a mark, and the events of each.
@@ -51,7 +52,7 @@ SELECT e.stream_id, max(e.version) FROM `+RangeSQL("e.stream_id, e.version, e.pa
  WHERE e.partition = $3 AND `+EpochSQL+` = $4 GROUP BY 1`, r.Schema), m.Position.Ordinal()-tokenSpan, m.Position.Ordinal(), m.Partition, epoch.String())
 	_, err := pgx.ForEachRow(rows, []any{&stream, &version}, func() error {
 		id, err := eventstore.ParseStreamID(stream)
-		if hash := eventstore.StreamHash(id); err == nil && slices.Contains(m.Streams, hash) && version <= tokenSpan {
+		if hash := protocol.StreamHash(id); err == nil && slices.Contains(m.Streams, hash) && version <= tokenSpan {
 			found[hash] = true
 			versions[stream] = version
 		}

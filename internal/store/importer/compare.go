@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // storedSQL reads the versions $2 to $3 of the streams $1, whose events follow the positions $4.
@@ -49,7 +50,7 @@ func (w Writer) compare(ctx context.Context, tx pgx.Tx, resumed []*stream) error
 		missing[ord-1]--
 		s := resumed[ord-1]
 		e.Stream = s.id
-		if m.Headers, err = eventstore.DecodeHeaders(headers); err != nil {
+		if m.Headers, err = protocol.DecodeHeaders(headers); err != nil {
 			return err
 		}
 		difference, err := differenceOf(&e, s.events[e.Version-s.first], cmp.Or(w.Origin.Input, new(eventlog.Input)))

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // stream holds the events that a chunk has for one stream, and the stored state of that stream.
@@ -80,7 +81,7 @@ func (w Writer) groupByStream(batch Batch) (list []*stream, byID streams, _ erro
 			if e.PartitionKey != s.name {
 				s.key = e.PartitionKey
 			}
-			s.partition = eventstore.PartitionOf(cmp.Or(s.key, s.name), w.Partitions)
+			s.partition = protocol.PartitionOf(cmp.Or(s.key, s.name), w.Partitions)
 			list, byID[e.Stream] = append(list, s), s
 		}
 		if e.Version != s.last()+1 {

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/tagsql"
 )
 
@@ -242,7 +243,7 @@ const dataColumns = "id schema_version flags type content_type tenant correlatio
 // appendData appends the values of dataColumns.
 func appendData(row []any, e *eventstore.EventData) ([]any, error) {
 	m := &e.Metadata
-	headers, err := eventstore.EncodeHeaders(m.Headers)
+	headers, err := protocol.EncodeHeaders(m.Headers)
 	return append(row, pgtype.UUID{Bytes: e.ID, Valid: true}, int32(e.SchemaVersion), int32(e.Flags), e.Type, e.ContentType,
 		m.Tenant, m.CorrelationID, m.CausationID, m.Actor, pgsql.NotNull(headers), pgsql.NotNull(e.Data)), err
 }

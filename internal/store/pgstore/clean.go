@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -31,7 +32,7 @@ const unsubscribedRetention = time.Hour
 // Clean commits in small steps, so the next call resumes an interrupted one. After each step that deletes rows, it
 // pauses for as long as the step took. Several processes may call it concurrently, and it blocks neither appends nor
 // readers. After an error, the report covers the completed steps.
-func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eventstore.CleanReport, err error) {
+func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report protocol.CleanReport, err error) {
 	s := o.log.store
 	if retention <= 0 {
 		return report, &eventstore.InvalidError{
@@ -42,8 +43,8 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eve
 	now := s.now()
 	db := s.pool.maintenance(ctx)
 	rows, _ := db.Query(ctx, s.sql.declareLost, retention, now) // CollectRows returns the error
-	report.Lost, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (eventstore.LostSubscriber, error) {
-		var l eventstore.LostSubscriber
+	report.Lost, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (protocol.LostSubscriber, error) {
+		var l protocol.LostSubscriber
 		var floor int64
 		err := row.Scan(&l.Topic, &l.Group, &l.Consumer, &l.Version, &floor, &l.Oldest)
 		l.Floor, l.Oldest = eventstore.PositionAt(floor), l.Oldest.UTC()

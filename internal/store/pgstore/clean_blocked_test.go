@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -29,7 +30,7 @@ func insertRelay(t testing.TB, pool *pgxpool.Pool, checkpoint int64) {
 func blockKey(t testing.TB, db pgsql.DB, key string, first int64) {
 	t.Helper()
 	mustExec(t, db, `INSERT INTO daybook.parked (consumer, version, topic, sequence, partition, state, first_position, last_position)
-		VALUES ('outbox-relay', 2, 'all', $1, $2, 'parked', $3, $3)`, key, eventstore.PartitionOf(key, 64), first)
+		VALUES ('outbox-relay', 2, 'all', $1, $2, 'parked', $3, $3)`, key, protocol.PartitionOf(key, 64), first)
 }
 
 func unblockKey(t testing.TB, db pgsql.DB, key string) {
@@ -61,7 +62,7 @@ func TestCleanRetainsMessagesOfBlockedKeys(t *testing.T) {
 		t.Errorf("got %d rows, %d of them at or below the cleaned position, want at least 210 and 0", all, low)
 	}
 	// The relay can still read the messages of the blocked key.
-	q := eventstore.OutboxQuery{Topic: "all", Partition: eventstore.PartitionOf("order-90", 64), PartitionKey: "order-90", Limit: 1000}
+	q := protocol.OutboxQuery{Topic: "all", Partition: protocol.PartitionOf("order-90", 64), PartitionKey: "order-90", Limit: 1000}
 	if n := len(readOutbox(t, store.Outbox(), q)); n != 100 {
 		t.Errorf("got %d messages of the key, want 100", n)
 	}

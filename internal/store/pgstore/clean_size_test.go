@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -77,7 +78,7 @@ func TestCleanBoundsOutboxSize(t *testing.T) {
 			if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE first_position > $1`, from); n != 5*step {
 				t.Errorf("got %d messages retained from the blocked one on, want %d", n, 5*step)
 			}
-			q := eventstore.OutboxQuery{Topic: "all", Partition: eventstore.PartitionOf("order-7", 64), After: eventstore.PositionAt(from), PartitionKey: "order-7", Limit: 10}
+			q := protocol.OutboxQuery{Topic: "all", Partition: protocol.PartitionOf("order-7", 64), After: eventstore.PositionAt(from), PartitionKey: "order-7", Limit: 10}
 			if _, err := store.Outbox().ReadPage(t.Context(), q); err != nil {
 				t.Error(err)
 			}

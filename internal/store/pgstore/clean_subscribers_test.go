@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -132,7 +133,7 @@ func TestCleanTracksTopicsSeparately(t *testing.T) {
 		t.Errorf("got %+v, want %d cleaned and no lost subscribers", report, end)
 	}
 	cleaned := func(topic string) int64 {
-		page, err := store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Topic: topic, Partition: eventstore.AllPartitions, Limit: 10})
+		page, err := store.Outbox().ReadPage(t.Context(), protocol.OutboxQuery{Topic: topic, Partition: protocol.AllPartitions, Limit: 10})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -188,7 +189,7 @@ func TestCleanRetainsMessagesForNewSubscriber(t *testing.T) {
 		t.Fatal(err)
 	}
 	type cleaning struct {
-		report eventstore.CleanReport
+		report protocol.CleanReport
 		err    error
 	}
 	done := make(chan cleaning, 1)

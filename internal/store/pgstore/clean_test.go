@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -44,7 +45,7 @@ func setCheckpoint(t testing.TB, pool *pgxpool.Pool, consumer string, checkpoint
 	mustExec(t, pool, `UPDATE daybook.segments SET floor = $2 WHERE consumer = $1`, consumer, checkpoint)
 }
 
-func mustClean(t testing.TB, store *pgstore.Store) eventstore.CleanReport {
+func mustClean(t testing.TB, store *pgstore.Store) protocol.CleanReport {
 	t.Helper()
 	report, err := store.Outbox().Clean(context.Background(), time.Hour)
 	if err != nil {
@@ -73,7 +74,7 @@ func TestCleanStopsAtLowestCheckpoint(t *testing.T) {
 		return queryValue[int](t, pool, `SELECT count(*) FROM copied WHERE last_position > $1`, beyond)
 	}
 	mustExec(t, pool, `CREATE TABLE copied AS SELECT last_position FROM daybook.outbox`)
-	check := func(what string, cleaned int64) eventstore.CleanReport {
+	check := func(what string, cleaned int64) protocol.CleanReport {
 		t.Helper()
 		report := mustClean(t, store)
 		all, low := countOutboxRows(t, pool, cleaned)
@@ -190,7 +191,7 @@ func TestCleanDoesNotWaitForReaders(t *testing.T) {
 			}
 		}
 	})
-	var report eventstore.CleanReport
+	var report protocol.CleanReport
 	within(t, testTimeout, "Clean", func() { report = mustClean(t, store) })
 	close(stop)
 	within(t, testTimeout, "an append and a read", writers.Wait) // the reader stays open, so a blocked call never returns
@@ -243,7 +244,7 @@ func TestOutboxPageReportsCleanedPosition(t *testing.T) {
 				default:
 				}
 				after := positions[rng.IntN(len(positions))] - 1
-				page, err := outbox.ReadPage(context.Background(), eventstore.OutboxQuery{Topic: "all", Partition: eventstore.AllPartitions, After: eventstore.PositionAt(after), Limit: 1 + rng.IntN(60)})
+				page, err := outbox.ReadPage(context.Background(), protocol.OutboxQuery{Topic: "all", Partition: protocol.AllPartitions, After: eventstore.PositionAt(after), Limit: 1 + rng.IntN(60)})
 				if err != nil {
 					t.Errorf("read: %v", err)
 					return

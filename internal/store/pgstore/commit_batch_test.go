@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"pgregory.net/rapid"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -148,19 +148,19 @@ func TestPartitionOfInSQLAndGo(t *testing.T) {
 		return queryValue[int](t, pool, `SELECT daybook.partition_of($1, $2)`, key, n)
 	}
 	for key, want := range map[string]int{"": 37, "a": 12, "foobar": 40} { // FNV-1a: cbf29ce484222325, af63dc4c8601ec8c, 85944171f73967e8
-		if got, also := in(key, 64), eventstore.PartitionOf(key, 64); got != want || also != want {
+		if got, also := in(key, 64), protocol.PartitionOf(key, 64); got != want || also != want {
 			t.Errorf("partition of %q is %d in SQL and %d in Go, want %d", key, got, also, want)
 		}
 	}
 	rapid.Check(t, func(rt *rapid.T) {
 		key := strings.ReplaceAll(rapid.String().Draw(rt, "key"), "\x00", "")
 		n := rapid.IntRange(1, 4096).Draw(rt, "n")
-		if got, want := in(key, n), eventstore.PartitionOf(key, n); got != want {
+		if got, want := in(key, n), protocol.PartitionOf(key, n); got != want {
 			rt.Fatalf("partition of %q of %d is %d in SQL and %d in Go", key, n, got, want)
 		}
 	})
 	for _, key := range []string{strings.Repeat("é", 256), "account-ü", fmt.Sprint(1<<62 - 1)} {
-		if got, want := in(key, 4096), eventstore.PartitionOf(key, 4096); got != want {
+		if got, want := in(key, 4096), protocol.PartitionOf(key, 4096); got != want {
 			t.Errorf("partition of %q is %d in SQL and %d in Go", key, got, want)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -40,7 +41,7 @@ func (s *Store) noteEvents(ctx context.Context, events iter.Seq2[eventstore.Reco
 	}
 }
 
-func notePage(ctx context.Context, page eventstore.Page) {
+func notePage(ctx context.Context, page protocol.Page) {
 	if handler := copies.From(ctx); handler != nil {
 		for _, e := range page.Events {
 			handler.NoteStream(e.Stream.Category, personal.IsEnvelope(e.Data))

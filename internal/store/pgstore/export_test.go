@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/migrator"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/store/tagsql"
 )
@@ -124,7 +125,7 @@ func (s *Store) WatchHead(ctx context.Context, every, limit time.Duration) error
 }
 
 // OutboxPage reads the safe head and an outbox page in tx.
-func (s *Store) OutboxPage(ctx context.Context, tx pgx.Tx, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (s *Store) OutboxPage(ctx context.Context, tx pgx.Tx, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	r := outboxRead{query: q, after: q.After.Ordinal(), end: q.After.Ordinal() + window}
 	var got headReading
 	p := newPipeline()
@@ -132,7 +133,7 @@ func (s *Store) OutboxPage(ctx context.Context, tx pgx.Tx, q eventstore.OutboxQu
 	s.queueHead(p, s.head.highest.Load(), &got)
 	r.queue(p, s)
 	if err := p.sendUnnamed(ctx, tx.Conn()); err != nil {
-		return eventstore.OutboxPage{}, err
+		return protocol.OutboxPage{}, err
 	}
 	r.page.Through = eventstore.PositionAt(r.through)
 	return r.page, nil

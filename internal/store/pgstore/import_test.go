@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -35,7 +36,7 @@ func randomHistory(n, streams int) []eventstore.RecordedEvent {
 		e.EventData = eventWithID([]string{"x", "y!", "x\x00\t\n\\.!"}[random.IntN(3)])
 		e.Stream, e.Version = eventstore.NewStreamID("order", fmt.Sprintf(`ü"{,%d`, s)), versions[s]
 		e.PartitionKey = []string{e.Stream.String(), "shared"}[s%2]
-		e.Partition = eventstore.PartitionOf(e.PartitionKey, eventstore.DefaultPartitions)
+		e.Partition = protocol.PartitionOf(e.PartitionKey, eventstore.DefaultPartitions)
 		e.SchemaVersion, e.Flags, e.ContentType, e.RecordedAt = 2, 4, "text/plain", time.UnixMicro(random.Int64N(1e15)).UTC()
 		if i%2 == 0 {
 			e.Metadata = eventstore.Metadata{Tenant: "t", CorrelationID: "co", CausationID: "ca", Actor: "a", Headers: map[string]string{"n": fmt.Sprint(i)}}
@@ -250,7 +251,7 @@ func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
 	wantImported(t, imported, events)
 	for _, route := range routes() {
 		messages := func(store *pgstore.Store) []eventstore.OutboxMessage {
-			list := readOutbox(t, store.Outbox(), eventstore.OutboxQuery{Topic: route.Topic, Partition: eventstore.AllPartitions, Limit: 17})
+			list := readOutbox(t, store.Outbox(), protocol.OutboxQuery{Topic: route.Topic, Partition: protocol.AllPartitions, Limit: 17})
 			for i := range list {
 				list[i].Position, list[i].RecordedAt = eventstore.Position{}, time.Time{}
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -86,7 +87,7 @@ func TestOnlySparsePagesAreReplanned(t *testing.T) {
 		category string
 		prepared int
 	}{{"sparse", 0}, {"dense", 2}} {
-		var page eventstore.Page
+		var page protocol.Page
 		for range 3 {
 			page, err = store.Log().ReadPage(t.Context(), page.Through, eventstore.Filter{Categories: []string{c.category}}, 10)
 			livetest.Check(t, err)

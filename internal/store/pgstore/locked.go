@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/store/lockwait"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
@@ -87,7 +88,7 @@ func (s *Store) lockOrder(streams []eventstore.StreamID) (names []string, partit
 	slices.Sort(names)
 	names = slices.Compact(names)
 	for _, name := range names {
-		partitions = append(partitions, int32(eventstore.PartitionOf(name, s.partitions)))
+		partitions = append(partitions, int32(protocol.PartitionOf(name, s.partitions)))
 	}
 	return names, partitions, nil
 }

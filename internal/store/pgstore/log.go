@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -58,9 +59,9 @@ func (s *Store) Log() *Log { return &Log{store: s} }
 //
 // A page may be empty although more events follow. Continue from its Through until Through stops advancing. A position
 // beyond the end of the log returns an [*eventstore.HistoryError].
-func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	if err := f.Validate(); err != nil {
-		return eventstore.Page{}, err
+		return protocol.Page{}, err
 	}
 	page, err := l.store.tail.ReadPage(ctx, after.Ordinal(), f, limit)
 	if err != nil {
@@ -164,15 +165,15 @@ func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f events
 	})
 }
 
-func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, limit int) (protocol.Page, error) {
 	return s.readPageAnd(ctx, after, f, limit, func(*pipeline, int64) {})
 }
 
 // readPageAnd is readPage with further statements in its round trip. more adds them, and gets the last position that
 // the page may cover.
-func (s *Store) readPageAnd(ctx context.Context, after int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (eventstore.Page, error) {
+func (s *Store) readPageAnd(ctx context.Context, after int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (protocol.Page, error) {
 	if limit < 1 {
-		return eventstore.Page{}, &eventstore.InvalidError{
+		return protocol.Page{}, &eventstore.InvalidError{
 			Field: "limit", Value: fmt.Sprint(limit), Reason: "is below 1", Remedy: "ask for at least one event",
 		}
 	}
@@ -188,13 +189,13 @@ func (s *Store) readPageAnd(ctx context.Context, after int64, f eventstore.Filte
 	s.queuePage(p, after, after+window, f, limit, 0, &page)
 	more(p, after+window)
 	if err := s.run(ctx, p); err != nil {
-		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
+		return protocol.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
 	if _, ok := s.recordHead(got, known); !ok {
-		return eventstore.Page{}, s.lostCommitsError(known)
+		return protocol.Page{}, s.lostCommitsError(known)
 	}
 	if end := s.head.highest.Load(); after > s.maxCheckpoint() {
-		return eventstore.Page{}, beyondEndError(after, end)
+		return protocol.Page{}, beyondEndError(after, end)
 	}
 	through := after
 	if got.safe != nil {
@@ -210,7 +211,7 @@ func beyondEndError(after, end int64) error {
 	}
 }
 
-func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (eventstore.Page, error) {
+func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (protocol.Page, error) {
 	page := eventPage{capped: s.density.Small.Has(after), mayBeLast: upTo-after <= lastPage && logtail.Follows(ctx)}
 	err := s.readUpTo(ctx, after, upTo, f, limit, more, &page)
 	if err == nil && page.tooLarge {
@@ -218,7 +219,7 @@ func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Fi
 		err = s.readUpTo(ctx, after, upTo, f, limit, more, &page)
 	}
 	if err != nil {
-		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
+		return protocol.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
 	maxBytes := byteLimit(f.PageBytes)
 	result := page.upTo(upTo, limit, maxBytes)
@@ -316,11 +317,11 @@ func (p eventPage) full(limit, maxBytes int) bool {
 }
 
 // upTo returns the page of a query that covered the log up to through. A full page is complete only up to its last event.
-func (p eventPage) upTo(through int64, limit, maxBytes int) eventstore.Page {
+func (p eventPage) upTo(through int64, limit, maxBytes int) protocol.Page {
 	if p.full(limit, maxBytes) {
-		return eventstore.Page{Events: p.events, Through: p.events[len(p.events)-1].Position}
+		return protocol.Page{Events: p.events, Through: p.events[len(p.events)-1].Position}
 	}
-	return eventstore.Page{Events: p.events, Through: eventstore.PositionAt(through)}
+	return protocol.Page{Events: p.events, Through: eventstore.PositionAt(through)}
 }
 
 // byteLimit converts a PageBytes field to a limit. Zero means no limit.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/demand"
@@ -59,8 +60,8 @@ func newTwoProcesses(t *testing.T) *twoProcesses {
 	return p
 }
 
-func (p *twoProcesses) relayQuery() eventstore.OutboxQuery {
-	return eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: p.relayAt, Limit: 1000}
+func (p *twoProcesses) relayQuery() protocol.OutboxQuery {
+	return protocol.OutboxQuery{Partition: protocol.AllPartitions, After: p.relayAt, Limit: 1000}
 }
 
 // read takes one page for the relay and one for the view. They must equal those of readers with their own queries.

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 const (
@@ -27,29 +28,29 @@ const (
 //
 // If at most 64 streams have the key, a page scans only those streams, up to max(limit, 500) events of each. Otherwise
 // it scans up to 200,000 positions of the log.
-func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	s := l.store
 	if err := checkKeyRead(key, partition, s.partitions, limit); err != nil {
-		return eventstore.Page{}, err
+		return protocol.Page{}, err
 	}
 	if err := f.Validate(); err != nil {
-		return eventstore.Page{}, err
+		return protocol.Page{}, err
 	}
 	from, to := after.Ordinal(), upTo.Ordinal()
 	if safe := s.head.safe.Load(); to == 0 || to > safe {
 		head, err := s.SafeHead(ctx)
 		if err != nil {
-			return eventstore.Page{}, err
+			return protocol.Page{}, err
 		}
 		if end := s.head.highest.Load(); from > end {
-			return eventstore.Page{}, beyondEndError(from, end)
+			return protocol.Page{}, beyondEndError(from, end)
 		}
 		if safe = head.Ordinal(); to == 0 || to > safe {
 			to = safe
 		}
 	}
 	if from >= to {
-		return eventstore.Page{Through: after}, nil
+		return protocol.Page{Through: after}, nil
 	}
 	r, maxBytes := keyPage{}, byteLimit(f.PageBytes)
 	types, categories := pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories)
@@ -59,7 +60,7 @@ func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after
 		err = s.readSequence(ctx, key, s.sql.sequenceScan, r.collectScan, from, r.through, limit, key, partition, types, categories, maxBytes)
 	}
 	if err != nil {
-		return eventstore.Page{}, err
+		return protocol.Page{}, err
 	}
 	return s.confinePage(ctx, r.upTo(r.through, limit, maxBytes))
 }

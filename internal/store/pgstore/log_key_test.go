@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -24,7 +25,7 @@ func readSequence(t testing.TB, log *pgstore.Log, key string, after, upTo events
 	t.Helper()
 	var list []eventstore.RecordedEvent
 	for pages := 0; after.Before(upTo); pages++ {
-		page, err := log.ReadSequence(context.Background(), eventstore.PartitionOf(key, 64), key, after, upTo, f, limit)
+		page, err := log.ReadSequence(context.Background(), protocol.PartitionOf(key, 64), key, after, upTo, f, limit)
 		if err != nil {
 			t.Fatalf("key %q after %s: %v", key, after, err)
 		}
@@ -137,9 +138,9 @@ func TestReadSequenceStaysBelowTheSafeHead(t *testing.T) {
 	mustAppend(t, livetest.InTx(store, tx), eventstore.To(newStream("other"), eventstore.NoStream, newEvent("x")))
 	mustAppend(t, store, eventstore.To(id, eventstore.Exactly(2), newEvent("3")))
 	key := id.String()
-	read := func(upTo int64) eventstore.Page {
+	read := func(upTo int64) protocol.Page {
 		t.Helper()
-		page, err := store.Log().ReadSequence(t.Context(), eventstore.PartitionOf(key, 64), key, eventstore.Position{}, eventstore.PositionAt(upTo), eventstore.Filter{}, 10)
+		page, err := store.Log().ReadSequence(t.Context(), protocol.PartitionOf(key, 64), key, eventstore.Position{}, eventstore.PositionAt(upTo), eventstore.Filter{}, 10)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -209,7 +210,7 @@ func TestReadSequenceCostIsIndependentOfLogSize(t *testing.T) {
 		mustExec(t, tx, `SET LOCAL plan_cache_mode = `+mode)
 		mustExec(t, tx, `PREPARE explained (bigint, bigint, bigint, text, bigint, text[], text[], bigint, bigint) AS `+statements["sequence"], pgx.QueryExecModeSimpleProtocol)
 		rowsOf, err := tx.Query(t.Context(), fmt.Sprintf(`EXPLAIN (ANALYZE, BUFFERS, TIMING OFF) EXECUTE explained(%d, %d, 100, 'order-1', %d, '{}', '{}', 500, 4194304)`,
-			from, end, eventstore.PartitionOf("order-1", 64)), pgx.QueryExecModeSimpleProtocol)
+			from, end, protocol.PartitionOf("order-1", 64)), pgx.QueryExecModeSimpleProtocol)
 		if err != nil {
 			t.Fatal(err)
 		}

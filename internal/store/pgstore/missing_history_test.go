@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
@@ -90,7 +91,7 @@ func TestDetachedPartitionFailsEveryReader(t *testing.T) {
 		partition := queryValue[int](t, l.pool, "SELECT partition FROM daybook.streams WHERE stream_id = $1", l.long.String())
 		_, err = l.store.Log().ReadSequence(ctx, partition, l.long.String(), eventstore.Position{}, eventstore.Position{}, eventstore.Filter{}, 100)
 		wantMissing(t, "ReadSequence", err, name)
-		_, err = l.store.Outbox().ReadPage(ctx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 100})
+		_, err = l.store.Outbox().ReadPage(ctx, protocol.OutboxQuery{Partition: protocol.AllPartitions, Limit: 100})
 		wantMissing(t, "Outbox.ReadPage", err, name)
 		if defects, err := l.store.Check(ctx, 10); err != nil || len(defects) != 1 || !strings.Contains(defects[0].Detail, name) {
 			t.Errorf("Check = %v, %v, want one defect that names the table partition", defects, err)
@@ -147,7 +148,7 @@ func TestDetachedOutboxPartitionIsNeitherSkippedNorCleaned(t *testing.T) {
 	t.Parallel()
 	l := newSpreadLog(t)
 	mustExec(t, l.pool, "ALTER TABLE daybook.outbox DETACH PARTITION daybook.outbox_101")
-	_, err := l.store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 100})
+	_, err := l.store.Outbox().ReadPage(t.Context(), protocol.OutboxQuery{Partition: protocol.AllPartitions, Limit: 100})
 	wantMissing(t, "Outbox.ReadPage", err, "outbox_101")
 	if _, err := l.pool.Exec(t.Context(), "UPDATE daybook.store SET outbox_cleaned = 200"); !pgsql.Is(err, "DB010") {
 		t.Errorf("cleaning past the partition: got %v, want SQLSTATE DB010", err)

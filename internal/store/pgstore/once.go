@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/chain"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -97,7 +98,7 @@ func (s *Store) appendOnce(ctx context.Context, link *chain.Link, claim eventsto
 }
 
 func (s *Store) planOnce(ctx context.Context, q pgsql.DB, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (*plan, error) {
-	if err := eventstore.ValidateOnce(claim, outcome, writes); err != nil {
+	if err := protocol.ValidateOnce(claim, outcome, writes); err != nil {
 		return nil, err
 	}
 	p, err := s.plan(ctx, q, writes)
@@ -273,7 +274,7 @@ streams:
 			return fmt.Errorf("postgres: stream %q has no version %d, which a stored outcome refers to", part.Stream, part.Version)
 		}
 		o.RecordedAt = last.RecordedAt
-		marks = append(marks, eventstore.Mark{Partition: last.Partition, Position: last.Position, Streams: []uint32{eventstore.StreamHash(part.Stream)}})
+		marks = append(marks, eventstore.Mark{Partition: last.Partition, Position: last.Position, Streams: []uint32{protocol.StreamHash(part.Stream)}})
 	}
 	if mapped {
 		highest, err := s.highestCommitted(ctx)

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/session"
 )
 
@@ -34,11 +35,11 @@ func (s *Store) Outbox() *Outbox { return &Outbox{log: s.Log(), open: new(openRo
 // beyond the end of the log returns an [*eventstore.HistoryError].
 //
 // If the store has tenants and ctx names one, the page has only that tenant's messages.
-func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
+func (o *Outbox) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
 	if err := q.Validate(); err != nil {
-		return eventstore.OutboxPage{}, err
+		return protocol.OutboxPage{}, err
 	}
-	page, err := o.log.store.tail.ReadOutbox(ctx, q, func(relay bool) (eventstore.OutboxPage, error) { return o.readPage(ctx, q, relay) })
+	page, err := o.log.store.tail.ReadOutbox(ctx, q, func(relay bool) (protocol.OutboxPage, error) { return o.readPage(ctx, q, relay) })
 	if err != nil {
 		return page, err
 	}
@@ -46,18 +47,18 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	return page, err
 }
 
-func (o *Outbox) readPage(ctx context.Context, q eventstore.OutboxQuery, relay bool) (eventstore.OutboxPage, error) {
+func (o *Outbox) readPage(ctx context.Context, q protocol.OutboxQuery, relay bool) (protocol.OutboxPage, error) {
 	s, r := o.log.store, outboxRead{query: q, after: q.After.Ordinal(), upTo: q.UpTo.Ordinal()}
 	r.end = r.after + window
 	if r.upTo > 0 {
 		r.end = max(min(r.end, r.upTo), r.after)
 	}
-	if q.Topic != "" && q.Partition == eventstore.AllPartitions && r.upTo == 0 {
+	if q.Topic != "" && q.Partition == protocol.AllPartitions && r.upTo == 0 {
 		if page, ok := s.tail.ReadTopic(ctx, q); ok {
 			return page, nil
 		}
 	} else if r.after == s.head.safe.Load() && s.tail.EndsAt(ctx, r.after) {
-		return eventstore.OutboxPage{Through: q.After}, nil
+		return protocol.OutboxPage{Through: q.After}, nil
 	}
 	// Below the known safe head, there is no need to query the head again.
 	safe := s.head.safe.Load()
@@ -75,16 +76,16 @@ func (o *Outbox) readPage(ctx context.Context, q eventstore.OutboxQuery, relay b
 }
 
 type outboxRead struct {
-	query            eventstore.OutboxQuery
+	query            protocol.OutboxQuery
 	after, upTo, end int64
 	openFrom         int64 // lower bound for the start of rows that extend past q.After
 	scanned          openBound
-	page             eventstore.OutboxPage
+	page             protocol.OutboxPage
 	through, cleaned int64
 	bytes            int // of the payloads and headers in page
 }
 
-func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventstore.OutboxPage, error) {
+func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (protocol.OutboxPage, error) {
 	p := s.newReadPipeline()
 	known := s.head.highest.Load()
 	var got headReading
@@ -98,14 +99,14 @@ func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventsto
 	}
 	r.queue(p, s)
 	if err := s.run(ctx, p); err != nil {
-		return eventstore.OutboxPage{}, fmt.Errorf("postgres: read the outbox: %w", session.MarkOutage(err))
+		return protocol.OutboxPage{}, fmt.Errorf("postgres: read the outbox: %w", session.MarkOutage(err))
 	}
 	if withHead {
 		if _, ok := s.recordHead(got, known); !ok {
-			return eventstore.OutboxPage{}, s.lostCommitsError(known)
+			return protocol.OutboxPage{}, s.lostCommitsError(known)
 		}
 		if end := s.head.highest.Load(); r.after > s.maxCheckpoint() {
-			return eventstore.OutboxPage{}, beyondEndError(r.after, end)
+			return protocol.OutboxPage{}, beyondEndError(r.after, end)
 		}
 	}
 	n := len(r.page.Messages)
@@ -130,7 +131,7 @@ func (r *outboxRead) lowest() int64 { return min(r.firstOpen(), r.after+1) }
 func (r *outboxRead) queue(p *pipeline, s *Store) {
 	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes), r.firstOpen()}
 	sql := s.sql.outbox
-	switch topic, one := r.query.Topic, r.query.Partition != eventstore.AllPartitions; {
+	switch topic, one := r.query.Topic, r.query.Partition != protocol.AllPartitions; {
 	case r.query.PartitionKey != "":
 		sql, args = s.sql.outboxKey, append(args, r.query.Partition, topic, r.query.PartitionKey)
 	case one && r.query.LastPartition > r.query.Partition:

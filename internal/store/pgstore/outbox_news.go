@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -20,9 +21,9 @@ const maxNews = 1024
 
 // readWithRows reads a page of the log and the outbox rows at the same positions, for all consumers of the process. It
 // takes one round trip after a wake-up. A poll rarely finds anything, so it reads the outbox only if the head has moved.
-func (s *Store) readWithRows(ctx context.Context, after int64, f eventstore.Filter, limit int, q logtail.RowQuery) (eventstore.Page, logtail.Rows, error) {
+func (s *Store) readWithRows(ctx context.Context, after int64, f eventstore.Filter, limit int, q logtail.RowQuery) (protocol.Page, logtail.Rows, error) {
 	var (
-		page eventstore.Page
+		page protocol.Page
 		rows logtail.Rows
 		err  error
 	)

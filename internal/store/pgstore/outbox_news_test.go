@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
@@ -22,11 +23,11 @@ type topicFollower struct {
 	t      *testing.T
 	ctx    context.Context
 	outbox *pgstore.Outbox
-	q      eventstore.OutboxQuery
+	q      protocol.OutboxQuery
 }
 
 func followTopic(t *testing.T, store *pgstore.Store, topic string) *topicFollower {
-	f := &topicFollower{t, logtail.Follow(t.Context()), store.Outbox(), eventstore.OutboxQuery{Topic: topic, Partition: eventstore.AllPartitions, Limit: 100}}
+	f := &topicFollower{t, logtail.Follow(t.Context()), store.Outbox(), protocol.OutboxQuery{Topic: topic, Partition: protocol.AllPartitions, Limit: 100}}
 	f.rest()
 	return f
 }

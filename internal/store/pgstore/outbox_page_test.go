@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -30,8 +31,8 @@ func TestOutboxPagesDoNotDependOnEarlierReads(t *testing.T) {
 	mustExec(t, pool, `INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, stream_id, from_version, to_version)
 	  SELECT min(position), max(position), partition, 't' || min(position) % 2, stream_id, stream_id, 1, max(version)
 	    FROM daybook.events GROUP BY stream_id, partition`)
-	const all = eventstore.AllPartitions
-	queries := []eventstore.OutboxQuery{{Partition: all}, {Partition: all, Topic: "t0"}, {Partition: 0}, {Partition: 1}, {Partition: 1, LastPartition: 2}}
+	const all = protocol.AllPartitions
+	queries := []protocol.OutboxQuery{{Partition: all}, {Partition: all, Topic: "t0"}, {Partition: 0}, {Partition: 1}, {Partition: 1, LastPartition: 2}}
 	shared, messages := store.Outbox(), 0
 	for range 300 {
 		q := &queries[random.IntN(len(queries))]
@@ -60,7 +61,7 @@ func TestOutboxReadsOnlyTheRowsOfItsPage(t *testing.T) {
 	for _, prepare := range []string{"SELECT", "VACUUM ANALYZE daybook.outbox, daybook.events"} {
 		store, pool := freshStore(t, pgstore.Config{MaxConns: 1, Routes: routes()[:1]})
 		mustExec(t, pool, prepare)
-		outbox, q := store.Outbox(), eventstore.OutboxQuery{Topic: "all", Partition: eventstore.AllPartitions, Limit: 5}
+		outbox, q := store.Outbox(), protocol.OutboxQuery{Topic: "all", Partition: protocol.AllPartitions, Limit: 5}
 		read := func(want int) (entries int) {
 			page, err := outbox.ReadPage(t.Context(), q)
 			if err != nil || len(page.Messages) != want {
@@ -108,7 +109,7 @@ func TestOutboxPageOfLargeAppendsFetchesFewEvents(t *testing.T) {
 		return queryValue[int](t, store.Pool(), `SELECT sum(idx_tup_fetch + seq_tup_read)::int FROM pg_stat_user_tables WHERE relname ~ '^events_\d'`)
 	}
 	before := fetched()
-	page, err := store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: limit})
+	page, err := store.Outbox().ReadPage(t.Context(), protocol.OutboxQuery{Partition: protocol.AllPartitions, Limit: limit})
 	if err != nil || len(page.Messages) != limit || page.Through != page.Messages[limit-1].Position {
 		t.Fatalf("%d messages through %s, want %d; error %v", len(page.Messages), page.Through, limit, err)
 	}
@@ -145,7 +146,7 @@ func TestOutboxFiltersByPartitionKey(t *testing.T) {
 				t.Errorf("no message has key %q", key)
 			}
 			for _, limit := range []int{1, 3, 1000} {
-				q := eventstore.OutboxQuery{Topic: topic, Partition: eventstore.PartitionOf(key, 64), PartitionKey: key, Limit: limit}
+				q := protocol.OutboxQuery{Topic: topic, Partition: protocol.PartitionOf(key, 64), PartitionKey: key, Limit: limit}
 				if diff := cmp.Diff(formatMessages(want), formatMessages(readOutbox(t, store.Outbox(), q))); diff != "" {
 					t.Errorf("%s of %s, %d at a time:\n%s", key, topic, limit, diff)
 				}

@@ -17,12 +17,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // readOutbox reads all messages that q selects, in pages of q.Limit, and checks the invariants of each page.
-func readOutbox(t testing.TB, outbox *pgstore.Outbox, q eventstore.OutboxQuery) []eventstore.OutboxMessage {
+func readOutbox(t testing.TB, outbox *pgstore.Outbox, q protocol.OutboxQuery) []eventstore.OutboxMessage {
 	t.Helper()
 	var all []eventstore.OutboxMessage
 	for pages := 0; ; pages++ {
@@ -42,7 +43,7 @@ func readOutbox(t testing.TB, outbox *pgstore.Outbox, q eventstore.OutboxQuery) 
 	}
 }
 
-func checkPage(t testing.TB, q eventstore.OutboxQuery, page eventstore.OutboxPage) {
+func checkPage(t testing.TB, q protocol.OutboxQuery, page protocol.OutboxPage) {
 	t.Helper()
 	last := q.After
 	for i, m := range page.Messages {
@@ -84,7 +85,7 @@ func withoutPositions(texts []string) []string {
 	return list
 }
 
-var wholeOutbox = eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1000}
+var wholeOutbox = protocol.OutboxQuery{Partition: protocol.AllPartitions, Limit: 1000}
 
 // insertMessage inserts a standalone message with plain SQL, as a program without this package would.
 func insertMessage(t testing.TB, db pgsql.DB, topic, key, data string) {
@@ -116,7 +117,7 @@ func TestOutboxRowsSplitAtBlockBoundaries(t *testing.T) {
 	if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE topic = 'all'`); n < 6 || n > 10 {
 		t.Errorf("got %d rows for 10,010 events, want 6 to 10", n)
 	}
-	all := readOutbox(t, store.Outbox(), eventstore.OutboxQuery{Topic: "all", Partition: eventstore.AllPartitions, Limit: 700})
+	all := readOutbox(t, store.Outbox(), protocol.OutboxQuery{Topic: "all", Partition: protocol.AllPartitions, Limit: 700})
 	events := logEvents(t, store, eventstore.Position{})
 	if len(all) != len(events) {
 		t.Fatalf("got %d messages, want %d", len(all), len(events))
@@ -129,7 +130,7 @@ func TestOutboxRowsSplitAtBlockBoundaries(t *testing.T) {
 	// Start at random positions, including inside a row.
 	for range 200 {
 		i, limit := rand.IntN(len(all)-1), 1+rand.IntN(50)
-		page, err := store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Topic: "all", Partition: eventstore.AllPartitions, After: all[i].Position, Limit: limit})
+		page, err := store.Outbox().ReadPage(t.Context(), protocol.OutboxQuery{Topic: "all", Partition: protocol.AllPartitions, After: all[i].Position, Limit: limit})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -217,7 +218,7 @@ func TestOutboxQueriesMatchFullRead(t *testing.T) {
 	}
 	fresh := openStore(t, pool, pgstore.Config{}) // has only the safe head that New read
 	for i := range 200 {
-		q := eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1 + rng.IntN(20), After: all[rng.IntN(len(all))].Position}
+		q := protocol.OutboxQuery{Partition: protocol.AllPartitions, Limit: 1 + rng.IntN(20), After: all[rng.IntN(len(all))].Position}
 		if rng.IntN(2) == 0 {
 			q.Partition = rng.IntN(64)
 			if rng.IntN(2) == 0 {
@@ -259,11 +260,11 @@ func TestOutboxRefusesBadQueries(t *testing.T) {
 	if err != nil || len(page.Messages) != 0 || !page.Through.IsZero() || !page.Cleaned.IsZero() {
 		t.Errorf("empty store: got %+v, %v, want an empty page", page, err)
 	}
-	if _, err := outbox.ReadPage(t.Context(), eventstore.OutboxQuery{}); !errors.Is(err, eventstore.ErrInvalid) {
+	if _, err := outbox.ReadPage(t.Context(), protocol.OutboxQuery{}); !errors.Is(err, eventstore.ErrInvalid) {
 		t.Errorf("no limit: got %v, want ErrInvalid", err)
 	}
-	for _, q := range []eventstore.OutboxQuery{
-		{Partition: eventstore.AllPartitions, LastPartition: 3, Limit: 1}, {Partition: 5, LastPartition: 4, Limit: 1}, {LastPartition: 1 << 31, Limit: 1},
+	for _, q := range []protocol.OutboxQuery{
+		{Partition: protocol.AllPartitions, LastPartition: 3, Limit: 1}, {Partition: 5, LastPartition: 4, Limit: 1}, {LastPartition: 1 << 31, Limit: 1},
 	} {
 		var invalid *eventstore.InvalidError
 		if _, err := outbox.ReadPage(t.Context(), q); !errors.As(err, &invalid) || invalid.Field != "OutboxQuery.LastPartition" {
@@ -338,7 +339,7 @@ func TestOutboxReadsStandaloneMessages(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		for {
-			page, err := outbox.ReadPage(ctx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: 10})
+			page, err := outbox.ReadPage(ctx, protocol.OutboxQuery{Partition: protocol.AllPartitions, After: after, Limit: 10})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -360,7 +361,7 @@ func TestOutboxReadsStandaloneMessages(t *testing.T) {
 	late := beginTx(t, pool)
 	insertMessage(t, late, "commands", "late", "first")
 	mustAppend(t, store, eventstore.To(eventstore.NewStreamID("order", "1"), eventstore.NoStream, newEvent("behind")))
-	if page, err := outbox.ReadPage(t.Context(), eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: 10}); err != nil || len(page.Messages) > 0 || page.Through != after {
+	if page, err := outbox.ReadPage(t.Context(), protocol.OutboxQuery{Partition: protocol.AllPartitions, After: after, Limit: 10}); err != nil || len(page.Messages) > 0 || page.Through != after {
 		t.Errorf("read past a message that is not committed: %+v, %v", page, err)
 	}
 	mustCommit(t, late)

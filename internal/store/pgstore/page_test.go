@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -34,11 +35,11 @@ func TestPageBytes(t *testing.T) {
 	}
 	partition := appended.Token.Marks()[0].Partition
 	type position = eventstore.Position
-	outbox := func(after position, topic string, bytes int) (eventstore.Page, error) {
-		page, err := store.Outbox().ReadPage(ctx, eventstore.OutboxQuery{
-			Topic: topic, Partition: eventstore.AllPartitions, After: after, Limit: 100, PageBytes: bytes,
+	outbox := func(after position, topic string, bytes int) (protocol.Page, error) {
+		page, err := store.Outbox().ReadPage(ctx, protocol.OutboxQuery{
+			Topic: topic, Partition: protocol.AllPartitions, After: after, Limit: 100, PageBytes: bytes,
 		})
-		result := eventstore.Page{Through: page.Through}
+		result := protocol.Page{Through: page.Through}
 		for _, m := range page.Messages {
 			if m.Topic == "u" { // Topic u comes second at each position, and a page must not cut it off.
 				result.Events = append(result.Events, m.RecordedEvent)
@@ -46,21 +47,21 @@ func TestPageBytes(t *testing.T) {
 		}
 		return result, err
 	}
-	for name, read := range map[string]func(position, eventstore.Filter) (eventstore.Page, error){
-		"log": func(after position, f eventstore.Filter) (eventstore.Page, error) {
+	for name, read := range map[string]func(position, eventstore.Filter) (protocol.Page, error){
+		"log": func(after position, f eventstore.Filter) (protocol.Page, error) {
 			return store.Log().ReadPage(ctx, after, f, 100)
 		},
-		"filtered log": func(after position, f eventstore.Filter) (eventstore.Page, error) {
+		"filtered log": func(after position, f eventstore.Filter) (protocol.Page, error) {
 			f.Types = []string{"saved"}
 			return store.Log().ReadPage(ctx, after, f, 100)
 		},
-		"key": func(after position, f eventstore.Filter) (eventstore.Page, error) {
+		"key": func(after position, f eventstore.Filter) (protocol.Page, error) {
 			return store.Log().ReadSequence(ctx, partition, stream.String(), after, position{}, f, 100)
 		},
-		"one topic": func(after position, f eventstore.Filter) (eventstore.Page, error) {
+		"one topic": func(after position, f eventstore.Filter) (protocol.Page, error) {
 			return outbox(after, "u", f.PageBytes)
 		},
-		"two topics": func(after position, f eventstore.Filter) (eventstore.Page, error) {
+		"two topics": func(after position, f eventstore.Filter) (protocol.Page, error) {
 			return outbox(after, "", 2*f.PageBytes)
 		},
 	} {

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/appendsql"
 	"github.com/daybook-go/daybook/internal/store/inlining"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/tagsql"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
@@ -94,7 +95,7 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 		if err := s.pool.checkNotLocked(ctx, stream); err != nil {
 			return nil, err
 		}
-		partition := eventstore.PartitionOf(cmp.Or(key, stream), s.partitions)
+		partition := protocol.PartitionOf(cmp.Or(key, stream), s.partitions)
 		if key == stream {
 			key = ""
 		}
@@ -328,7 +329,7 @@ func (p *plan) result(epoch uuid.UUID) eventstore.AppendResult {
 		if o.events > 0 {
 			marks = append(marks, eventstore.Mark{
 				Partition: int(o.partition), Position: eventstore.PositionAt(o.last),
-				Streams: []uint32{eventstore.StreamHash(o.stream)},
+				Streams: []uint32{protocol.StreamHash(o.stream)},
 			})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -37,7 +38,7 @@ func TestBoundsSkipNothing(t *testing.T) {
 			livetest.Check(t, err)
 			keyed, err := store.Log().ReadSequence(ctx, partition, id.String(), after, eventstore.Position{}, eventstore.Filter{}, 1)
 			livetest.Check(t, err)
-			sent, err := outbox.ReadPage(ctx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: 1})
+			sent, err := outbox.ReadPage(ctx, protocol.OutboxQuery{Partition: protocol.AllPartitions, After: after, Limit: 1})
 			livetest.Check(t, err)
 			want := eventstore.PositionAt(next)
 			if got := [...]eventstore.Position{all.Through, filtered.Through, keyed.Through, sent.Through}; got != [...]eventstore.Position{want, want, want, want} {

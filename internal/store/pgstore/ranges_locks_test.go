@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -67,13 +68,13 @@ SELECT count(DISTINCT l.relation) FROM pg_locks l JOIN pg_class c ON c.oid = l.r
 			}
 		},
 		"a near page of the outbox": func(tx pgx.Tx) {
-			page, err := store.OutboxPage(t.Context(), tx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: eventstore.PositionAt(end - 20), Limit: 10})
+			page, err := store.OutboxPage(t.Context(), tx, protocol.OutboxQuery{Partition: protocol.AllPartitions, After: eventstore.PositionAt(end - 20), Limit: 10})
 			if err != nil || len(page.Messages) != 10 {
 				t.Fatalf("got %d messages, %v, want 10", len(page.Messages), err)
 			}
 		},
 		"a near page of one topic and partition": func(tx pgx.Tx) {
-			page, err := store.OutboxPage(t.Context(), tx, eventstore.OutboxQuery{Topic: "all", Partition: 3, After: eventstore.PositionAt(end - 20), Limit: 10})
+			page, err := store.OutboxPage(t.Context(), tx, protocol.OutboxQuery{Topic: "all", Partition: 3, After: eventstore.PositionAt(end - 20), Limit: 10})
 			if err != nil || page.Through.Ordinal() != end {
 				t.Fatalf("got %+v, %v, want a page through the end", page, err)
 			}

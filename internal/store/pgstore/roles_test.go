@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -109,13 +110,13 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 		mustExec(t, tx, x(`INSERT INTO {schema}.letters (letter, consumer, version, sequence, partition, position, state, kind, attempts, round, fingerprint, errors, first_errors,
 			  first_failed_at, last_failed_at, handler, program, id, type, schema_version, flags, content_type, tenant, correlation_id, causation_id, actor, headers, data, recorded_at)
 			VALUES (gen_random_uuid(), 'view', 1, $1::text, $2::int, $3, 'parked', 'permanent', 1, 1, 'f', '{no}', '{no}', now(), now(), 'h', 'p', gen_random_uuid(), 't', 1, 0, '', '', '', '', '', '', '', now())`),
-			key, eventstore.PartitionOf(key, 64), i+1)
+			key, protocol.PartitionOf(key, 64), i+1)
 		mustExec(t, tx, x(`INSERT INTO {schema}.parked (consumer, version, sequence, partition, state, first_position, last_position) VALUES ('view', 1, $1, $2, 'parked', $3, $3)`),
-			key, eventstore.PartitionOf(key, 64), i+1)
+			key, protocol.PartitionOf(key, 64), i+1)
 		mustExec(t, tx, x(`SELECT {schema}.commit_batch('view', 1, 0, 1, $1, 5, 5, '{}', '{}', '{}', '{}', true)`), i)
 		mustCommit(t, tx)
 	}
-	if _, err := store.Log().ReadSequence(t.Context(), eventstore.PartitionOf("order-1", 64), "order-1", eventstore.Position{}, eventstore.PositionAt(5), eventstore.Filter{}, 10); err != nil {
+	if _, err := store.Log().ReadSequence(t.Context(), protocol.PartitionOf("order-1", 64), "order-1", eventstore.Position{}, eventstore.PositionAt(5), eventstore.Filter{}, 10); err != nil {
 		t.Error(err)
 	}
 

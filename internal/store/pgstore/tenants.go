@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
@@ -65,7 +66,7 @@ func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eve
 }
 
 // confinePage returns the part of a page that ctx may see, and notes it as read.
-func (s *Store) confinePage(ctx context.Context, page eventstore.Page) (_ eventstore.Page, err error) {
+func (s *Store) confinePage(ctx context.Context, page protocol.Page) (_ protocol.Page, err error) {
 	page.Events, err = confine(ctx, s, page.Events, func(e *eventstore.RecordedEvent) *eventstore.EventData { return &e.EventData })
 	notePage(ctx, page)
 	return page, err

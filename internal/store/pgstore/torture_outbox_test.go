@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // tortureRoutes returns two filtered routes and one mapped route.
@@ -72,7 +73,7 @@ type messageKey struct {
 
 // outboxReader reads pages of random sizes until the writers are done and it has caught up.
 type outboxReader struct {
-	query eventstore.OutboxQuery
+	query protocol.OutboxQuery
 	read  []messageKey
 	err   error
 }
@@ -112,11 +113,11 @@ func (o *outboxReader) run(ctx context.Context, outbox *pgstore.Outbox, seed uin
 // have read to the end.
 func startOutboxReaders(ctx context.Context, store *pgstore.Store, seed uint64) (finish func() []*outboxReader) {
 	var readers []*outboxReader
-	for _, q := range []eventstore.OutboxQuery{
-		{Partition: eventstore.AllPartitions},
-		{Partition: eventstore.AllPartitions},
-		{Partition: eventstore.AllPartitions, Topic: "hot"},
-		{Partition: eventstore.PartitionOf("hot-0", eventstore.DefaultPartitions)}, // This partition always has messages.
+	for _, q := range []protocol.OutboxQuery{
+		{Partition: protocol.AllPartitions},
+		{Partition: protocol.AllPartitions},
+		{Partition: protocol.AllPartitions, Topic: "hot"},
+		{Partition: protocol.PartitionOf("hot-0", eventstore.DefaultPartitions)}, // This partition always has messages.
 		{Partition: 40, Topic: "even"},
 		{Partition: 17, Topic: "public"},
 	} {

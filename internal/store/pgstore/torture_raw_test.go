@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // rawWriter inserts events with plain SQL, as an operator with psql would. Writer registration must work without this
@@ -26,7 +27,7 @@ func (w *rawWriter) write(ctx context.Context, r *rand.Rand) error {
 	into := []string{"raw", "raw into a table partition", "copy"}[r.IntN(3)]
 	rollback := r.IntN(10) == 0
 	err := pgx.BeginFunc(ctx, w.x.pool, func(tx pgx.Tx) error {
-		partition := eventstore.PartitionOf(w.stream.String(), eventstore.DefaultPartitions)
+		partition := protocol.PartitionOf(w.stream.String(), eventstore.DefaultPartitions)
 		if _, err := tx.Exec(ctx, `INSERT INTO daybook.streams (stream_id, version, partition) VALUES ($1, $2, $3)
 			ON CONFLICT (stream_id) DO UPDATE SET version = excluded.version`,
 			w.stream.String(), int64(w.version)+int64(len(list)), partition); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // A read passes on its events in chunks of this size, so that the keys of their subjects are loaded together.
@@ -100,7 +101,7 @@ func decode(d *eventlog.Decoder, rows pgx.Rows) (e eventstore.RecordedEvent, err
 	targets := make([]any, len(raw))
 	targets[colHeaders] = &headers
 	if err = rows.Scan(targets...); err == nil {
-		e.Metadata.Headers, err = eventstore.DecodeHeaders(headers)
+		e.Metadata.Headers, err = protocol.DecodeHeaders(headers)
 	}
 	return e, err
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -76,7 +76,7 @@ func (r *Run) storedMessages() []content {
 		if err != nil {
 			return c, err
 		}
-		headers, err := eventstore.DecodeHeaders(encoded)
+		headers, err := protocol.DecodeHeaders(encoded)
 		c.Headers = fmt.Sprint(headers)
 		return c, err
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -96,7 +97,7 @@ type pageWatcher struct {
 	batches, copies atomic.Int64
 }
 
-func (p *pageWatcher) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (p *pageWatcher) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	page, err := p.Source.ReadPage(ctx, after, f, limit)
 	if len(page.Events) > 0 {
 		p.pages.Store(&page.Events[0], true)

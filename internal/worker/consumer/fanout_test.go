@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
@@ -142,7 +143,7 @@ func TestFanoutOutboxReadersShareThePoll(t *testing.T) {
 	pollAll := func(want eventstore.Position) (statements int64) {
 		before, _, _ := f.count("")
 		for _, ctx := range followers {
-			if page, err := f.store.Outbox().ReadPage(ctx, eventstore.OutboxQuery{Limit: 1}); err != nil || page.Through != want {
+			if page, err := f.store.Outbox().ReadPage(ctx, protocol.OutboxQuery{Limit: 1}); err != nil || page.Through != want {
 				t.Fatalf("read through %s, want %s: %v", page.Through, want, err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/logscan"
@@ -158,7 +159,7 @@ type LogFeed struct {
 
 type pageResult struct {
 	after eventstore.Position
-	page  eventstore.Page
+	page  protocol.Page
 	part  logscan.Part // instead of the events of page, if the read was that of a scan
 	err   error
 	dense bool // the read was full
@@ -239,7 +240,7 @@ func (f *LogFeed) readAhead(dense bool) {
 	}
 	f.readers.Go(func() {
 		part, err := rider.Next(f.ctx, after.Ordinal())
-		ahead <- pageResult{after, eventstore.Page{Through: eventstore.PositionAt(part.Through)}, part, err, !part.Last}
+		ahead <- pageResult{after, protocol.Page{Through: eventstore.PositionAt(part.Through)}, part, err, !part.Last}
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // topic is a fake broker topic, which delivers each message only once.
@@ -57,8 +58,8 @@ func (s *topic) publish(b Batch) {
 func (s *topic) Carries() string { return "topic test" }
 
 // ReadPage implements [Source].
-func (s *topic) ReadPage(context.Context, eventstore.Position, eventstore.Filter, int) (eventstore.Page, error) {
-	return eventstore.Page{}, fmt.Errorf("the topic cannot be read as a log")
+func (s *topic) ReadPage(context.Context, eventstore.Position, eventstore.Filter, int) (protocol.Page, error) {
+	return protocol.Page{}, fmt.Errorf("the topic cannot be read as a log")
 }
 
 // Wait implements [Source].

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Source is a log of events that a consumer can read. The logs of all engines implement it.
@@ -16,7 +17,7 @@ type Source interface {
 	// ReadPage returns at most limit events after a position that f selects, and the position up to which the page is
 	// complete. An error that matches [eventstore.ErrHistory] stops the consumer; after any other it waits and reads
 	// again. A source that ignores f.PageBytes works, but its pages are limited by count only.
-	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
+	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error)
 	// Wait returns when the log may have events after a position, or when ctx ends.
 	Wait(ctx context.Context, after eventstore.Position) error
 }
@@ -78,7 +79,7 @@ type ResumableSource interface {
 type KeyReader interface {
 	// ReadSequence returns at most limit events of a partition key in (after, upTo] that f selects. A page may be empty
 	// although more events follow: continue from its Through until that reaches upTo.
-	ReadSequence(ctx context.Context, partition int, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
+	ReadSequence(ctx context.Context, partition int, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error)
 }
 
 // UpTo returns s as a log that ends at a position.
@@ -109,12 +110,12 @@ type boundedSource struct {
 	rising func() eventstore.Position // replaces end unless it is nil
 }
 
-func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	if s.rising != nil {
 		s.end = s.rising()
 	}
 	if !after.Before(s.end) {
-		return eventstore.Page{Through: after}, nil
+		return protocol.Page{Through: after}, nil
 	}
 	page, err := s.Source.ReadPage(ctx, after, f, limit)
 	if page.Through.After(s.end) {

@@ -9,12 +9,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // tenantSource implements Spec.ByTenant. It is not a [KeyReader], because the store does not know these keys.
 type tenantSource struct{ Source }
 
-func (s tenantSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (s tenantSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	page, err := s.Source.ReadPage(ctx, after, f, limit)
 	page.Events = slices.Clone(page.Events) // a source may share its pages between readers
 	for i := range page.Events {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // commitHere stores an event as a command of this process does, which passes it to the followers in memory.
@@ -27,7 +28,7 @@ func TestEveryViewGetsTheCommitsOfOtherProcessesAtTheNextTick(t *testing.T) {
 			withPacedLog(t, func(t *testing.T, l *pacedLog) {
 				l.Demands.SetListening(listening)
 				l.Demands.Interval = interval
-				l.Read = func(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
+				l.Read = func(ctx context.Context, after int64, f eventstore.Filter, limit int) (protocol.Page, error) {
 					time.Sleep(readTime)
 					return l.read(ctx, after, f, limit)
 				}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // The buffer holds at most maxRows outbox rows, and pagesize.Bytes of their messages.
@@ -48,7 +49,7 @@ type rowBuffer struct {
 
 // ReadTopic returns the messages of q.Topic after q.After, in all partitions. It reports false unless ctx comes from
 // [Follow] and the buffer has all of them. The caller must then query the outbox, which also reports any error.
-func (t *Tail) ReadTopic(ctx context.Context, q eventstore.OutboxQuery) (page eventstore.OutboxPage, ok bool) {
+func (t *Tail) ReadTopic(ctx context.Context, q protocol.OutboxQuery) (page protocol.OutboxPage, ok bool) {
 	r, after := t.followerOf(ctx), q.After.Ordinal()
 	if r == nil {
 		return page, false
@@ -68,7 +69,7 @@ func (t *Tail) ReadTopic(ctx context.Context, q eventstore.OutboxQuery) (page ev
 		}
 		if !row.Whole {
 			r.stayAwake()
-			return eventstore.OutboxPage{}, false
+			return protocol.OutboxPage{}, false
 		}
 		unshare(&row.RecordedEvent)
 		page.Messages = append(page.Messages, row.OutboxMessage)

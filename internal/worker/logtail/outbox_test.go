@@ -9,18 +9,19 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // newOutbox returns a log in which every event is also a message, on the topic that its type names.
 func newOutbox() *fakeLog {
 	l := newLog()
-	l.ReadWithRows = func(ctx context.Context, after int64, _ eventstore.Filter, limit int, q RowQuery) (eventstore.Page, Rows, error) {
+	l.ReadWithRows = func(ctx context.Context, after int64, _ eventstore.Filter, limit int, q RowQuery) (protocol.Page, Rows, error) {
 		page, err := l.read(ctx, after, eventstore.Filter{Types: q.Topics}, limit)
 		rows := Rows{Complete: true}
 		for _, e := range page.Events {
 			rows.List = append(rows.List, Row{eventstore.OutboxMessage{RecordedEvent: e, Topic: e.Type}, e.Position.Ordinal(), true})
 		}
-		return eventstore.Page{Through: page.Through}, rows, err
+		return protocol.Page{Through: page.Through}, rows, err
 	}
 	return l
 }
@@ -28,13 +29,13 @@ func newOutbox() *fakeLog {
 type topicReader struct {
 	log *fakeLog
 	ctx context.Context
-	q   eventstore.OutboxQuery
+	q   protocol.OutboxQuery
 }
 
 // subscribe returns one follower per topic. Each has read the empty log.
 func (l *fakeLog) subscribe(t *testing.T, topics ...string) (all []*topicReader) {
 	for _, topic := range topics {
-		all = append(all, &topicReader{l, Follow(t.Context()), eventstore.OutboxQuery{Topic: topic, Limit: fetchEvents}})
+		all = append(all, &topicReader{l, Follow(t.Context()), protocol.OutboxQuery{Topic: topic, Limit: fetchEvents}})
 	}
 	for _, r := range slices.Concat(all, all) {
 		r.next()

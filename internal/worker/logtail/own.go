@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Limits of the commits that a buffer remembers. The age is limited because a deletion may remove their rows.
@@ -84,7 +85,7 @@ func (t *Tail) PassOn(m Mark, c Commit, h Hint) bool {
 func (t *Tail) takeOwn(b *buffer) {
 	for c := b.own.after(b.through); c != nil && b.atRest(); c = b.own.after(c.Last) {
 		t.Final(c.After, c.Last)
-		page := eventstore.Page{Through: eventstore.PositionAt(c.Last)}
+		page := protocol.Page{Through: eventstore.PositionAt(c.Last)}
 		for _, e := range c.Events {
 			if selects(&b.filter, e.Stream.Category, e.Type, e.Metadata.Headers) {
 				page.Events = append(page.Events, e)

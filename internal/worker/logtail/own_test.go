@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
@@ -29,8 +30,8 @@ func (l *fakeLog) relay(t *testing.T) context.Context {
 
 // fromMemory returns the positions of the messages that a relay gets without a query.
 func (l *fakeLog) fromMemory(t *testing.T, ctx context.Context, after int64) (positions []int64) {
-	q := eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: eventstore.PositionAt(after), Limit: 1000}
-	page, err := l.ReadOutbox(ctx, q, func(bool) (eventstore.OutboxPage, error) { return eventstore.OutboxPage{Through: q.After}, nil })
+	q := protocol.OutboxQuery{Partition: protocol.AllPartitions, After: eventstore.PositionAt(after), Limit: 1000}
+	page, err := l.ReadOutbox(ctx, q, func(bool) (protocol.OutboxPage, error) { return protocol.OutboxPage{Through: q.After}, nil })
 	if err != nil {
 		t.Error(err)
 	}

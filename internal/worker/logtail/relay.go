@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
@@ -16,9 +17,9 @@ func FollowOutbox(ctx context.Context, pace *demand.Pace, publishes Partitions) 
 
 // ReadOutbox serves a relay from the commits in memory if they directly follow its position. Otherwise it calls read, and
 // says whether ctx comes from [FollowOutbox].
-func (t *Tail) ReadOutbox(ctx context.Context, q eventstore.OutboxQuery, read func(relay bool) (eventstore.OutboxPage, error)) (eventstore.OutboxPage, error) {
+func (t *Tail) ReadOutbox(ctx context.Context, q protocol.OutboxQuery, read func(relay bool) (protocol.OutboxPage, error)) (protocol.OutboxPage, error) {
 	r := t.anyFollowerOf(ctx)
-	whole := eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: q.After, Limit: q.Limit, PageBytes: q.PageBytes}
+	whole := protocol.OutboxQuery{Partition: protocol.AllPartitions, After: q.After, Limit: q.Limit, PageBytes: q.PageBytes}
 	if r == nil || !r.relays || q != whole {
 		return read(false)
 	}
@@ -38,13 +39,13 @@ func (t *Tail) ReadOutbox(ctx context.Context, q eventstore.OutboxQuery, read fu
 }
 
 // ownPage returns a page that is not full. It ends at q.After if no commit in memory can begin it.
-func (t *Tail) ownPage(ctx context.Context, r *follower, q eventstore.OutboxQuery) eventstore.OutboxPage {
+func (t *Tail) ownPage(ctx context.Context, r *follower, q protocol.OutboxQuery) protocol.OutboxPage {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r.setFilter(noEvents, "") {
 		t.reset(noEvents)
 	}
-	page := eventstore.OutboxPage{Through: q.After}
+	page := protocol.OutboxPage{Through: q.After}
 	b := t.buffer
 	b.own.trim()
 	if b.own.after(q.After.Ordinal()) == nil {

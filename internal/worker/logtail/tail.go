@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
@@ -31,9 +32,9 @@ const (
 // Tail buffers the end of one log. It is safe for concurrent use.
 type Tail struct {
 	// Read reads a page from the database.
-	Read func(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error)
+	Read func(ctx context.Context, after int64, f eventstore.Filter, limit int) (protocol.Page, error)
 	// ReadWithRows is Read that also reads outbox rows. It is called once a follower has called [Tail.ReadTopic].
-	ReadWithRows func(ctx context.Context, after int64, f eventstore.Filter, limit int, q RowQuery) (eventstore.Page, Rows, error)
+	ReadWithRows func(ctx context.Context, after int64, f eventstore.Filter, limit int, q RowQuery) (protocol.Page, Rows, error)
 	// ReadCommits returns all rows after a final position, and raises the safe head over them. It reports false unless they
 	// have consecutive positions, and at most [MaxFetched]. It may be nil.
 	ReadCommits func(ctx context.Context, after int64) (Commit, bool)
@@ -98,7 +99,7 @@ func union(a, b []string) []string {
 }
 
 // ReadPage is Read, served from the buffer if ctx comes from [Follow] and the position is near the head.
-func (t *Tail) ReadPage(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (t *Tail) ReadPage(ctx context.Context, after int64, f eventstore.Filter, limit int) (protocol.Page, error) {
 	if r := t.followerOf(ctx); r != nil && limit > 0 {
 		if page, ok, err := t.readShared(ctx, r, after, f, limit); ok || err != nil {
 			for i := range page.Events {
@@ -173,15 +174,15 @@ func (t *Tail) outdatedFor(r *follower, after int64) bool {
 }
 
 // readShared reads a page from the buffer. It reports false if the buffer does not cover the position.
-func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f eventstore.Filter, limit int) (_ eventstore.Page, ok bool, _ error) {
+func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f eventstore.Filter, limit int) (_ protocol.Page, ok bool, _ error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	b, err := t.cover(ctx, r, after, f, "", limit)
 	if b == nil || after < b.from {
 		r.stayAwake()
-		return eventstore.Page{}, false, err
+		return protocol.Page{}, false, err
 	}
-	page, size := eventstore.Page{Through: eventstore.PositionAt(b.through)}, 0
+	page, size := protocol.Page{Through: eventstore.PositionAt(b.through)}, 0
 	for _, e := range b.after(after) {
 		if !r.matches(e) {
 			continue
@@ -257,7 +258,7 @@ func (t *Tail) wakeForRows(b *buffer, after int64) {
 }
 
 // readAfter reads what follows b. Only the running fetch changes b, so it needs no lock.
-func (t *Tail) readAfter(ctx context.Context, b *buffer, limit int) (eventstore.Page, Rows, error) {
+func (t *Tail) readAfter(ctx context.Context, b *buffer, limit int) (protocol.Page, Rows, error) {
 	if len(b.rows.topics) > 0 {
 		return t.ReadWithRows(ctx, b.through, b.filter, limit, RowQuery{Topics: b.rows.topics, Spanning: !b.rows.joined})
 	}
@@ -266,7 +267,7 @@ func (t *Tail) readAfter(ctx context.Context, b *buffer, limit int) (eventstore.
 }
 
 // add appends a page and evicts the oldest events beyond the limits.
-func (b *buffer) add(page eventstore.Page) {
+func (b *buffer) add(page protocol.Page) {
 	b.fetches++
 	b.events, b.through = append(b.events, page.Events...), page.Through.Ordinal()
 	for i := range page.Events {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // fakeLog is a log with one event per position. It counts its reads and the rows that they return.
@@ -52,7 +53,7 @@ func (l *fakeLog) append(typ string, n int) {
 	l.types = append(l.types, slices.Repeat([]string{typ}, n)...)
 }
 
-func (l *fakeLog) read(ctx context.Context, after int64, f eventstore.Filter, limit int) (page eventstore.Page, _ error) {
+func (l *fakeLog) read(ctx context.Context, after int64, f eventstore.Filter, limit int) (page protocol.Page, _ error) {
 	if before := l.before; before != nil {
 		l.before = nil
 		return page, before(ctx)

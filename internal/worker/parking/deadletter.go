@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // DeadLetter is an unchanged copy of a failed message, with the record of its failures.
@@ -84,7 +85,7 @@ func (m *message) event(partition int, key string) (eventstore.RecordedEvent, er
 	e.PartitionKey = key
 	e.RecordedAt = e.RecordedAt.UTC()
 	var err error
-	if e.Metadata.Headers, err = eventstore.DecodeHeaders(m.headers); err != nil {
+	if e.Metadata.Headers, err = protocol.DecodeHeaders(m.headers); err != nil {
 		return e, fmt.Errorf("headers of the message at position %s: %w", e.Position, err)
 	}
 	category, id, _ := strings.Cut(m.stream, "-")
@@ -110,7 +111,7 @@ func streamOf(e *eventstore.RecordedEvent) string {
 
 // headersOf encodes the headers of e. They were decoded from the same format, so this cannot fail.
 func headersOf(e eventstore.RecordedEvent) []byte {
-	h, _ := eventstore.EncodeHeaders(e.Metadata.Headers)
+	h, _ := protocol.EncodeHeaders(e.Metadata.Headers)
 	return pgsql.NotNull(h)
 }
 

@@ -82,7 +82,7 @@ func DeadLetterID(o Owner, topic string, at eventstore.Position) uuid.UUID {
 	return uuid.NewSHA1(deadLetterNamespace, b)
 }
 
-// keyHash returns the hash by which a consistency token names a stream; see [eventstore.StreamHash].
+// keyHash returns the hash by which a consistency token names a stream; see [protocol.StreamHash].
 func keyHash(partitionKey string) int64 {
 	h := fnv.New32a()
 	h.Write([]byte(partitionKey))

@@ -11,12 +11,12 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
@@ -264,7 +264,7 @@ func scanFailed(row pgx.CollectableRow) (outbox.Message, error) {
 	if tenants { // the outbox adds the tenant again
 		m.Key = tenancy.TrimKey(meta.Tenant, m.Key)
 	}
-	stored, err := eventstore.DecodeHeaders(headers)
+	stored, err := protocol.DecodeHeaders(headers)
 	meta.Headers = map[string]string{}
 	maps.Copy(meta.Headers, stored)
 	meta.Headers[HeaderRetried] = uuid.NewString()
