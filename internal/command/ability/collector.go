@@ -19,7 +19,7 @@ var overflow = Off{Subject: "others", Reason: Reason{
 	Remedy: "follow the other remedies, and start again to see the rest",
 }}
 
-// Collector gathers the speed-ups that are off in one App or store, in bounded memory. The zero value is ready, and safe for
+// Collector gathers the speed-ups that are off in one App or relay, in bounded memory. The zero value is ready, and safe for
 // concurrent use.
 type Collector struct {
 	mu      sync.Mutex

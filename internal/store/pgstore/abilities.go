@@ -22,10 +22,6 @@ func (s *Store) newAbilities(pool *pgxpool.Pool) *ability.Set {
 	set.ChainTable = func() *chain.Table { return s.chains }
 	set.AwaitFinal = s.awaitFinal
 	set.AwaitKey = s.awaitKey
-	// An App replaces this collector with its own. Without an App, the cache and local steps are off by default.
-	set.Speedups = new(ability.Collector)
-	set.Speedups.Omit(ability.Cache, ability.LocalSteps)
-	set.Speedups.Start(s.cfg.Logger)
 	if s.cfg.DisableGroupCommit {
 		set.Unshared = append(set.Unshared, ability.Reason{Cause: "the store has DisableGroupCommit", Remedy: "remove that setting"})
 	}
