@@ -159,18 +159,16 @@ type Pass struct {
 	done   atomic.Bool
 }
 
-// Done releases the request's concurrency slot. err is the result of the request; Config.Measures uses it to decide
-// whether the duration counts as a latency sample. Only the first call has an effect. Done does nothing on a nil Pass,
-// so it can be deferred before the error of Admit is checked.
+// Done releases the request's concurrency slot. err is the result of the request. Its duration counts as a latency sample
+// unless err matches [context.Canceled], [eventstore.ErrInvalid] or [ErrOverloaded]. Only the first call has an effect.
+// Done does nothing on a nil Pass, so it can be deferred before the error of Admit is checked.
 //
 // Always defer Done. Without it, the slot is silently lost until the process exits.
 func (p *Pass) Done(err error) {
 	if p == nil {
 		return
 	}
-	measured := false
-	defer func() { p.release(measured, errors.Is(err, context.DeadlineExceeded)) }() // runs even if Measures panics
-	measured = p.permit != nil && p.gate.cfg.Measures(err)
+	p.release(p.permit != nil && isSample(err), errors.Is(err, context.DeadlineExceeded))
 }
 
 func (p *Pass) release(measured, timedOut bool) {

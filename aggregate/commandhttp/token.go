@@ -61,8 +61,8 @@ func (e *StaleError) Error() string {
 	return "commandhttp: the read model is at most " + strconv.FormatInt(e.Behind, 10) + " events behind"
 }
 
-// StoppedError is returned by a [WaitFunc] if the read model is not advancing, so that waiting cannot succeed.
-type StoppedError struct {
+// stoppedError means that a read model is not advancing, so that waiting cannot succeed.
+type stoppedError struct {
 	// What names the read model, State is its state, such as "paused", and Since is when it stopped. The client sees
 	// all three, so do not include the cause.
 	What, State string
@@ -70,9 +70,9 @@ type StoppedError struct {
 }
 
 // Error returns a message with the read model's name and state.
-func (e *StoppedError) Error() string { return "commandhttp: " + e.What + " is " + e.State }
+func (e *stoppedError) Error() string { return "commandhttp: " + e.What + " is " + e.State }
 
-func (e *StoppedError) problem() *Problem {
+func (e *stoppedError) problem() *Problem {
 	members := map[string]any{"state": e.State}
 	if !e.Since.IsZero() {
 		members["since"] = e.Since.UTC()
@@ -80,9 +80,9 @@ func (e *StoppedError) problem() *Problem {
 	return &Problem{Kind: kindStopped, Detail: e.What + " is " + e.State, Extensions: members, RetryAfter: 10 * time.Second}
 }
 
-// SetAsideError is returned by a [WaitFunc] if the read model has a blocked key. An event that the token may cover has
-// failed, while other keys continue. A read with Prefer: handling=lenient is still served.
-type SetAsideError struct {
+// setAsideError means that a read model has a blocked key. An event that the token may cover has failed, while other keys
+// continue. A read with Prefer: handling=lenient is still served.
+type setAsideError struct {
 	Lag
 	// What names the read model, and Since is when the key was blocked. The client sees both, so do not include the key
 	// or the cause.
@@ -93,9 +93,9 @@ type SetAsideError struct {
 }
 
 // Error returns a message with the read model's name.
-func (e *SetAsideError) Error() string { return "commandhttp: " + e.What + " has a blocked key" }
+func (e *setAsideError) Error() string { return "commandhttp: " + e.What + " has a blocked key" }
 
-func (e *SetAsideError) problem() *Problem {
+func (e *setAsideError) problem() *Problem {
 	p := &Problem{
 		Kind: kindBlocked, RetryAfter: cmp.Or(e.RetryAfter, time.Minute),
 		Detail: e.What + " could not apply a write, and has blocked the affected data; your write is stored",
@@ -149,8 +149,7 @@ func otherHistoryProblem() *Problem {
 }
 
 // WaitFunc waits until a read model reflects the writes of a token, and then returns nil. If ctx ends first, it returns
-// a [*StaleError] or the context's error. If waiting cannot succeed, it returns a [*StoppedError] or a
-// [*SetAsideError]. It returns an [*eventstore.HistoryError] if the token is not in the log.
+// a [*StaleError] or the context's error. It returns an [*eventstore.HistoryError] if the token is not in the log.
 //
 // If the request asks not to wait, ctx ends after 50 ms. The first query of a projection.Waiter can still take up to
 // Config.Time.
@@ -248,7 +247,7 @@ func (a *API) callWait(ctx context.Context, want consistency, wait WaitFunc, app
 		}
 	}
 	var stale *StaleError
-	var blocked *SetAsideError
+	var blocked *setAsideError
 	switch {
 	case err == nil:
 		return nil, nil
@@ -274,7 +273,7 @@ func (a *API) callWait(ctx context.Context, want consistency, wait WaitFunc, app
 // waitProblem converts the error of a stopped read model or an unknown token to a problem. It returns other errors
 // unchanged.
 func waitProblem(err error, token eventstore.Token, tokens Tokens) error {
-	var stopped *StoppedError
+	var stopped *stoppedError
 	var history *eventstore.HistoryError
 	switch {
 	case errors.As(err, &stopped):

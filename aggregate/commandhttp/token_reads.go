@@ -238,9 +238,9 @@ func asWaitError(err error) error {
 	lag := Lag{Want: e.Want, Have: e.Have, Behind: e.Missing, Working: !e.Idle}
 	switch e.Reason {
 	case readtoken.Stopped:
-		return &StoppedError{What: what, State: e.State, Since: e.Since}
+		return &stoppedError{What: what, State: e.State, Since: e.Since}
 	case readtoken.Blocked:
-		return &SetAsideError{Lag: lag, What: what, Since: e.Since, RetryAfter: e.RetryAfter}
+		return &setAsideError{Lag: lag, What: what, Since: e.Since, RetryAfter: e.RetryAfter}
 	}
 	return &StaleError{lag}
 }
