@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 )
 
 // Forget erases the personal fields of a data subject, and records the actor and the reason. It cannot be undone.
@@ -70,4 +71,4 @@ func (a *App) DeleteStream(ctx context.Context, stream eventstore.StreamID, acto
 
 // Erasures returns the API that starts, lists, exports and imports erasures and deletions.
 // It uses the pool passed to [New].
-func (a *App) Erasures() *erasure.Erasures { return erasure.New(a.pool, a.cfg.Schema) }
+func (a *App) Erasures() *erasure.Erasures { return erasing.New(a.pool, a.cfg.Schema) }

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -76,7 +77,9 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 	if r.pool != nil {
 		workerCtx := limits.WithHost(service.WithPool(ctx, r.pool), a.limitHost())
 		s.start(workerCtx, r.letters.Run)
-		s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
+		s.start(reportCtx, func(ctx context.Context) error {
+			return inner.Of(a.Erasures()).Run(ctx, r.pool.Background, a.cfg.Logger)
+		})
 		if a.inboxGuard != nil && len(a.wiring.InboxConfigs) > 0 {
 			s.start(reportCtx, a.inboxGuard.Purge)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/command/tagging"
@@ -96,7 +97,7 @@ func (b *boundary) setUp(state stateType, event reflect.Type, types []eventstore
 		fail("no event in the catalog has this tag: declare it with eventstore.Tagged")
 	}
 	for _, name := range b.types {
-		if t, _ := catalog.GoType(name); !t.AssignableTo(event) {
+		if t, _ := inner.Of(catalog).GoType(name); !t.AssignableTo(event) {
 			fail("event type %q (%s) is not a %s: list the types that evolve takes, or let it take any", name, t, event)
 		}
 	}

@@ -1,6 +1,7 @@
 package aggregate
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
@@ -71,14 +73,30 @@ func define(category string, fold folding, catalog *eventstore.Catalog, opts []T
 // checkEvents returns an error unless every event in the catalog is or implements the type event.
 func checkEvents(catalog *eventstore.Catalog, event reflect.Type) error {
 	if event.Kind() == reflect.Interface {
-		return catalog.CheckImplements(event)
+		return checkImplements(catalog, event)
 	}
 	for _, name := range catalog.Types() {
-		if t, _ := catalog.GoType(name); t != event {
+		if t, _ := inner.Of(catalog).GoType(name); t != event {
 			return fmt.Errorf("event type %q has Go type %s, not %s: leave it out of this catalog, or make the events an interface", name, t, event)
 		}
 	}
 	return nil
+}
+
+// checkImplements returns an error that names every current event type that does not implement iface. Methods with a
+// pointer receiver do not count, because events are values.
+func checkImplements(catalog *eventstore.Catalog, iface reflect.Type) error {
+	var errs []error
+	for _, name := range catalog.Types() {
+		switch t, _ := inner.Of(catalog).GoType(name); {
+		case t.Implements(iface):
+		case reflect.PointerTo(t).Implements(iface):
+			errs = append(errs, fmt.Errorf("event type %q (%s) implements %s with a pointer receiver: declare the method on the value, func (%s)", name, t, iface, t.Name()))
+		default:
+			errs = append(errs, fmt.Errorf("event type %q (%s) does not implement %s: add its methods, or leave the type out of this catalog", name, t, iface))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func (t *definition) stream(id string) eventstore.StreamID {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
 
 // ClosedBy declares that an event of type T closes its aggregate. Later commands are refused with
@@ -48,7 +49,7 @@ func hasType(catalog *eventstore.Catalog, name string, types []reflect.Type) boo
 	if len(types) == 0 {
 		return false
 	}
-	t, _ := catalog.GoType(name)
+	t, _ := inner.Of(catalog).GoType(name)
 	return slices.Contains(types, t)
 }
 

@@ -39,7 +39,7 @@ func newPeriods(store *ability.Set, typ *definition, policy snapshot.Policy) *pe
 	state := typ.state.goType
 	// Unlike the fingerprint of a snapshot, the shape includes the fields that a codec skips.
 	format := roundtrip.NewVerifier(state, "").Shape() + upcast.Of(typ.catalog).Fingerprint()
-	p := &periods{fingerprint: snapshot.Fingerprint(state, format, policy.Revision), builds: newBuilds(store.App, typ.userEvolve, policy.Revision), logger: policy.Logger}
+	p := &periods{fingerprint: roundtrip.Fingerprint(state, format, policy.Revision), builds: newBuilds(store.App, typ.userEvolve, policy.Revision), logger: policy.Logger}
 	p.stamp.Headers = map[string]string{periodHeader: p.fingerprint + p.builds.parameter()}
 	return p
 }

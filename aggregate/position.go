@@ -225,7 +225,7 @@ func (l pastLoad) fromSnapshot(ctx context.Context) loaded {
 	var before eventstore.Version
 	for range s.policy.Keep {
 		stored, events, err := s.store.Load(ctx, l.stream, l.r.fingerprint(l.erasures), before)
-		if err != nil || stored.IsZero() {
+		if err != nil || stored.Version == 0 {
 			break
 		}
 		before = stored.Version

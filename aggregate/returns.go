@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -96,7 +97,7 @@ func (o *returnsOption) checkCopies(d *definition) error {
 	}
 	var events []reflect.Type
 	for _, name := range d.catalog.Types() {
-		if t, _ := d.catalog.GoType(name); personal.Has(t) {
+		if t, _ := inner.Of(d.catalog).GoType(name); personal.Has(t) {
 			events = append(events, t)
 		}
 	}

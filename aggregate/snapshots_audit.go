@@ -121,7 +121,7 @@ func (r *repository) auditStream(ctx context.Context, stream eventstore.StreamID
 	}
 	fingerprint := r.fingerprint(erasures)
 	stored, _, err := r.snapshots.store.Load(ctx, stream, fingerprint, 0)
-	if err != nil || stored.IsZero() {
+	if err != nil || stored.Version == 0 {
 		return false, err
 	}
 	state, err := r.replay(ctx, stream, eventstore.Range{To: stored.Version})

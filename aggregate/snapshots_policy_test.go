@@ -246,7 +246,7 @@ func (c *counter) corrupt(t *testing.T, keep int, damage string, versions []even
 		if err != nil {
 			t.Fatal(err)
 		}
-		if kept.IsZero() {
+		if kept.Version == 0 {
 			break
 		}
 		all, before = append([]snapshot.Snapshot{kept}, all...), kept.Version

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -78,7 +79,7 @@ func increment(n int) func(count) ([]event, error) {
 var countStream = eventstore.NewStreamID("count", "a")
 
 func (*counter) fingerprint() string {
-	return snapshot.Fingerprint(reflect.TypeFor[count](), eventstore.Msgpack.ContentType(), 0)
+	return roundtrip.Fingerprint(reflect.TypeFor[count](), eventstore.Msgpack.ContentType(), 0)
 }
 
 func (c *counter) newestSnapshot(t *testing.T) snapshot.Snapshot {

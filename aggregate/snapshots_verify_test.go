@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/snapshot"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 type skippedTotal struct {
@@ -46,7 +46,7 @@ func storeUnverified(t *testing.T, c *counter, state any) {
 	t.Helper()
 	c.handle(t, c.policy(2), 2)
 	s := c.newestSnapshot(t)
-	s.Fingerprint = snapshot.Fingerprint(reflect.TypeOf(state), s.ContentType, 0)
+	s.Fingerprint = roundtrip.Fingerprint(reflect.TypeOf(state), s.ContentType, 0)
 	s.Data = must[[]byte](t)(eventstore.Msgpack.Marshal(state))
 	if err := c.store.Snapshots().Save(t.Context(), s, 1); err != nil {
 		t.Fatal(err)

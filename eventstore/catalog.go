@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
@@ -18,21 +19,27 @@ import (
 type Catalog struct {
 	index
 	tagIndex
-	stored map[string]*registration // every readable name: current, former, split and retired
-	byName map[string]*registration // current types only
-	byType map[reflect.Type]*registration
+	currentPart
 
-	replaces map[string]string // the value of upcast.ReplacesHeader, by current name
+	stored   map[string]*registration // every readable name: current, former, split and retired
+	replaces map[string]string        // the value of upcast.ReplacesHeader, by current name
 }
+
+// currentTypes indexes the types that are still written. Daybook's own packages reach its methods through a [Catalog].
+type currentTypes struct {
+	byName map[string]*registration
+	byType map[reflect.Type]*registration
+}
+
+type currentPart = inner.Part[currentTypes]
 
 // index lets Catalog embed an upcast.Index without exporting the field.
 type index = upcast.Index
 
 func emptyCatalog() *Catalog {
-	return &Catalog{
-		index: upcast.Types{}, tagIndex: tagging.Types{}, stored: map[string]*registration{},
-		byName: map[string]*registration{}, byType: map[reflect.Type]*registration{},
-	}
+	c := &Catalog{index: upcast.Types{}, tagIndex: tagging.Types{}, stored: map[string]*registration{}}
+	*inner.Of(c) = currentTypes{byName: map[string]*registration{}, byType: map[reflect.Type]*registration{}}
+	return c
 }
 
 // NewCatalog returns a catalog of the given event types.
@@ -116,10 +123,10 @@ func (c *Catalog) add(r *registration) error {
 		}
 	}
 	if r.goType != nil && r.parts == nil {
-		if other, ok := c.byType[r.goType]; ok {
+		if other, ok := inner.Of(c).byType[r.goType]; ok {
 			return fmt.Errorf("%s has two names, %q and %q: keep the name that is already stored, or declare it with RenamedFrom", r.goType, other.Name, r.Name)
 		}
-		c.byName[r.Name], c.byType[r.goType] = r, r
+		inner.Of(c).byName[r.Name], inner.Of(c).byType[r.goType] = r, r
 	}
 	for _, name := range r.storedNames() {
 		c.stored[name], upcast.Of(c)[name] = r, &r.Type
@@ -181,7 +188,7 @@ func contentType(codec Codec) string {
 
 // Types returns the sorted names of the current event types. The caller may modify the slice. To build a [Filter], use
 // [Catalog.StoredTypes], which includes former names.
-func (c *Catalog) Types() []string { return slices.Sorted(maps.Keys(c.byName)) }
+func (c *Catalog) Types() []string { return slices.Sorted(maps.Keys(inner.Of(c).byName)) }
 
 // StoredTypes returns the given names plus every stored name whose events are read as one of them through [RenamedFrom]
 // or [Split]. Without arguments it returns every name that the catalog can read, including retired ones. The result is
@@ -194,11 +201,11 @@ func (c *Catalog) StoredTypes(names ...string) []string {
 
 // Contains reports whether name is the stored name of a current event type.
 func (c *Catalog) Contains(name string) bool {
-	return c.byName[name] != nil
+	return inner.Of(c).byName[name] != nil
 }
 
 // TypeName returns the stored name of the Go type t, and whether t is a current event type.
-func (c *Catalog) TypeName(t reflect.Type) (string, bool) {
+func (c *currentTypes) TypeName(t reflect.Type) (string, bool) {
 	r, ok := c.byType[t]
 	if !ok {
 		return "", false
@@ -207,30 +214,10 @@ func (c *Catalog) TypeName(t reflect.Type) (string, bool) {
 }
 
 // GoType returns the Go type registered under name, and whether name is a current event type.
-func (c *Catalog) GoType(name string) (reflect.Type, bool) {
+func (c *currentTypes) GoType(name string) (reflect.Type, bool) {
 	r, ok := c.byName[name]
 	if !ok {
 		return nil, false
 	}
 	return r.goType, true
-}
-
-// CheckImplements returns an error that names every current event type that does not implement the interface iface.
-// Methods with a pointer receiver do not count, because events are values, not pointers.
-func (c *Catalog) CheckImplements(iface reflect.Type) error {
-	if iface == nil || iface.Kind() != reflect.Interface {
-		return &InvalidError{Field: "event interface", Value: fmt.Sprint(iface), Reason: "is not an interface type", Remedy: "pass reflect.TypeFor of the interface"}
-	}
-	var errs []error
-	for _, name := range c.Types() {
-		t := c.byName[name].goType
-		switch {
-		case t.Implements(iface):
-		case reflect.PointerTo(t).Implements(iface):
-			errs = append(errs, fmt.Errorf("event type %q (%s) implements %s with a pointer receiver: declare the method on the value, func (%s)", name, t, iface, t.Name()))
-		default:
-			errs = append(errs, fmt.Errorf("event type %q (%s) does not implement %s: add its methods, or leave the type out of this catalog", name, t, iface))
-		}
-	}
-	return errors.Join(errs...)
 }

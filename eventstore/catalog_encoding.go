@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -26,7 +27,7 @@ import (
 // Encode returns an [*InvalidError] if the Go type is not registered or the value cannot be stored without loss. Its
 // error matches [ErrNewerVersion] if the event has a value in a field that only another release tags as personal.
 func (c *Catalog) Encode(event any) (EventData, error) {
-	r, ok := c.byType[reflect.TypeOf(event)]
+	r, ok := inner.Of(c).byType[reflect.TypeOf(event)]
 	if !ok {
 		return EventData{}, c.unknownGoTypeError(event)
 	}
@@ -60,7 +61,7 @@ func (c *Catalog) unknownGoTypeError(event any) error {
 	t := reflect.TypeOf(event)
 	if t == nil {
 		invalid.Reason, invalid.Remedy = "is nil", "pass an event"
-	} else if t.Kind() == reflect.Pointer && c.byType[t.Elem()] != nil {
+	} else if t.Kind() == reflect.Pointer && inner.Of(c).byType[t.Elem()] != nil {
 		invalid.Reason, invalid.Remedy = "is a pointer to an event", "pass the event itself"
 	}
 	for _, r := range c.registrations() {

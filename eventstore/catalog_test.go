@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
 
 type accountEvent interface{ accountEvent() }
@@ -18,12 +19,10 @@ type accountOpened struct{ Owner string }
 type accountDeposited struct{ Cents int64 }
 type accountClosed struct{}
 type foreignEvent struct{ Name string }
-type pointerOnly struct{ Name string }
 
 func (accountOpened) accountEvent()    {}
 func (accountDeposited) accountEvent() {}
 func (accountClosed) accountEvent()    {}
-func (*pointerOnly) accountEvent()     {}
 
 func accountCatalog() *eventstore.Catalog {
 	return eventstore.NewCatalog(
@@ -73,7 +72,7 @@ func TestCatalogRoundTrip(t *testing.T) {
 		if data.SchemaVersion != 1 || data.ID != (eventstore.EventData{}).ID {
 			t.Errorf("%T: got schema version %d and ID %s, want 1 and the zero ID", event, data.SchemaVersion, data.ID)
 		}
-		if name, _ := c.TypeName(reflect.TypeOf(event)); name != data.Type {
+		if name, _ := inner.Of(c).TypeName(reflect.TypeOf(event)); name != data.Type {
 			t.Errorf("Encode used the name %q, but TypeName returns %q", data.Type, name)
 		}
 		got, err := c.Decode(recorded(data))
@@ -98,10 +97,10 @@ func TestCatalogLookups(t *testing.T) {
 	if !c.Contains("account.opened") || c.Contains("account.reopened") {
 		t.Error("want Contains to be true for account.opened and false for account.reopened")
 	}
-	if goType, ok := c.GoType("account.deposited"); !ok || goType != reflect.TypeFor[accountDeposited]() {
+	if goType, ok := inner.Of(c).GoType("account.deposited"); !ok || goType != reflect.TypeFor[accountDeposited]() {
 		t.Errorf("GoType = %v, %v, want accountDeposited, true", goType, ok)
 	}
-	if name, ok := c.TypeName(reflect.TypeFor[foreignEvent]()); ok {
+	if name, ok := inner.Of(c).TypeName(reflect.TypeFor[foreignEvent]()); ok {
 		t.Errorf("TypeName of an unknown type = %q, want none", name)
 	}
 }
@@ -222,25 +221,6 @@ func TestDecodeAs(t *testing.T) {
 		t.Fatalf("as another type: got %v, want a DecodeError", err)
 	}
 	wantText(t, err.Error(), "eventstore_test.accountOpened is not assignable to eventstore_test.accountDeposited")
-}
-
-func TestCheckImplements(t *testing.T) {
-	if err := accountCatalog().CheckImplements(reflect.TypeFor[accountEvent]()); err != nil {
-		t.Error(err)
-	}
-	mixed := eventstore.Join(accountCatalog(), eventstore.NewCatalog(
-		eventstore.TypeOf[foreignEvent]("other.named"), eventstore.TypeOf[pointerOnly]("other.pointed")))
-	err := mixed.CheckImplements(reflect.TypeFor[accountEvent]())
-	if err == nil {
-		t.Fatal("got nil, want an error for the types that lack the interface")
-	}
-	wantText(t, err.Error(), `"other.named" (eventstore_test.foreignEvent) does not implement`, `"other.pointed" (eventstore_test.pointerOnly)`, "pointer receiver")
-	if strings.Contains(err.Error(), "account.opened") {
-		t.Errorf("the error names a type that implements the interface: %v", err)
-	}
-	if err := accountCatalog().CheckImplements(reflect.TypeFor[accountOpened]()); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("struct instead of an interface: got %v, want ErrInvalid", err)
-	}
 }
 
 func TestNewCatalogPanics(t *testing.T) {

@@ -52,7 +52,7 @@
 //	}
 //
 // [AllReader] reads the log, which holds the events of all streams in [Position] order. [OnceAppender] adds
-// idempotency keys, and [StreamLocker] adds pessimistic locking. A [Route] selects events to publish through the outbox.
+// idempotency keys, and [LockedStreams] describes locking. A [Route] selects events to publish through the outbox.
 //
 // # Guarantees
 //

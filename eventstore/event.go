@@ -44,7 +44,7 @@ type RecordedEvent struct {
 	Version Version
 	// Position orders the event in the log. Within a stream, positions increase with versions.
 	Position Position
-	// Partition is derived from PartitionKey by [protocol.PartitionOf]. Events with the same key are delivered in order.
+	// Partition is derived from PartitionKey by a hash. Events with the same key are delivered in order.
 	Partition    int
 	PartitionKey string
 	// RecordedAt is the time of the append by the store's clock, in UTC with microsecond precision. All events of an

@@ -5,11 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"strconv"
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/base/forms"
 )
 
 var (
@@ -46,22 +47,9 @@ type Claim struct {
 	// Call identifies one call among those with the same key. It lets an append that is retried after a lost response
 	// recognize its own outcome. If it is zero, every call counts as a different one.
 	Call uuid.UUID
-	// Payload is set by a command bus, and describes the command inside Request. It lets the PostgreSQL and in-memory
-	// stores recognize the request of another release. A store that ignores it compares Request alone.
-	Payload Encodings
-}
-
-// Encodings are the forms that one command has in releases whose types differ only in zero fields or in their order.
-type Encodings struct {
-	// Data is the command as it was sent.
-	Data []byte
-	// Stable is equal in all those releases. It is nil if the codec has no such form.
-	Stable []byte
-	// Whole is set if Stable also lacks the fields that a release has added, and has them. It is compared, but not stored.
-	Whole []byte
-	// Earlier yields Data, and then what it may have been before the type gained fields. A store consults it only for a
-	// key that was stored without Stable, and stops at the form that matches. It may be nil.
-	Earlier iter.Seq[[]byte]
+	// Payload is set by the command bus, and describes the command inside Request. It lets the store recognize the request
+	// of another release.
+	Payload forms.Encodings
 }
 
 // Validate returns an [*InvalidError] if the key or scope cannot be stored. The error's Field is "key" or "scope", the
@@ -133,15 +121,6 @@ type OutcomeStream struct {
 	Events  int
 }
 
-// Versions returns the version of each stream after the command.
-func (o Outcome) Versions() map[StreamID]Version {
-	versions := make(map[StreamID]Version, len(o.Streams))
-	for _, s := range o.Streams {
-		versions[s.Stream] = s.Version
-	}
-	return versions
-}
-
 // Validate returns an [*InvalidError] if the outcome cannot be stored.
 func (o Outcome) Validate() error {
 	if o.Kind < OutcomeDone || o.Kind > OutcomeExpired {
@@ -184,24 +163,18 @@ type OnceAppender interface {
 	HoldKey(ctx context.Context, claim Claim) (release func(), err error)
 }
 
-// StreamLocker provides pessimistic locking of streams across processes.
-type StreamLocker interface {
-	// WithStreamsLocked runs fn while holding locks that block all other appends to the streams. The streams need not
-	// exist. If claim is not nil, its key is locked first, which is the lock order of AppendOnce. Waiting for the locks
-	// stops when ctx ends.
-	//
-	// fn reads from the store with the context that it receives, and sees all earlier commits. It may append once,
-	// through locked, as its last action. That append is committed if fn returns nil. Otherwise it is rolled back, and
-	// the error of fn is returned unchanged.
-	//
-	// Inside fn, calling WithStreamsLocked again or appending to a locked stream through the store could deadlock. Both
-	// return an [*InvalidError].
-	//
-	// Like any append, the commit can fail with [ErrUnconfirmed]. After [ErrBusy], retry the whole call.
-	WithStreamsLocked(ctx context.Context, claim *Claim, streams []StreamID, fn func(ctx context.Context, locked LockedStreams) error) error
-}
-
-// LockedStreams appends to the streams that a [StreamLocker] has locked.
+// LockedStreams appends to the streams that a store's WithStreamsLocked has locked. That method runs a function while it
+// holds locks that block all other appends to the streams, across processes. The streams need not exist. If its claim is
+// not nil, the key is locked first, which is the lock order of AppendOnce. Waiting for the locks stops when ctx ends.
+//
+// The function reads from the store with the context that it receives, and sees all earlier commits. It may append once,
+// through its LockedStreams, as its last action. That append is committed if the function returns nil. Otherwise it is
+// rolled back, and the function's error is returned unchanged.
+//
+// Inside the function, calling WithStreamsLocked again or appending to a locked stream through the store could deadlock.
+// Both return an [*InvalidError].
+//
+// Like any append, the commit can fail with [ErrUnconfirmed]. After [ErrBusy], retry the whole call.
 type LockedStreams interface {
 	Appender
 	// AppendOnce behaves as described for [OnceAppender].

@@ -59,11 +59,6 @@ func TestOutcomeMethodsAndKeyErrors(t *testing.T) {
 	if diff := cmp.Diff([]string{"done", "refused", "expired", "OutcomeKind(3)"}, got); diff != "" {
 		t.Error(diff)
 	}
-	a, b := eventstore.NewStreamID("a", "1"), eventstore.NewStreamID("b", "1")
-	outcome := eventstore.Outcome{Streams: []eventstore.OutcomeStream{{Stream: a, Version: 3, Events: 2}, {Stream: b, Version: 0}}}
-	if diff := cmp.Diff(map[eventstore.StreamID]eventstore.Version{a: 3, b: 0}, outcome.Versions()); diff != "" {
-		t.Error(diff)
-	}
 	for _, c := range []struct {
 		err      error
 		sentinel error

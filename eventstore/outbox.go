@@ -10,6 +10,3 @@ type OutboxMessage struct {
 	// all of them.
 	Topic string
 }
-
-// IsEvent reports whether the message is an event of the log.
-func (m OutboxMessage) IsEvent() bool { return m.Version > 0 }

@@ -152,9 +152,6 @@ func TestOutboxQueryValidate(t *testing.T) {
 	} {
 		wantInvalidField(t, name, c.query.Validate(), c.field)
 	}
-	if (eventstore.OutboxMessage{}).IsEvent() || !(eventstore.OutboxMessage{RecordedEvent: eventstore.RecordedEvent{Version: 1}}).IsEvent() {
-		t.Error("want IsEvent to be true only for a message with a version")
-	}
 }
 
 func TestRoutesSkipControlEventsUnlessNamed(t *testing.T) {

@@ -29,7 +29,7 @@ type Token struct {
 type Mark struct {
 	Partition int
 	Position  Position
-	// Streams holds the sorted [protocol.StreamHash] values of at most 16 streams. Nil means any stream.
+	// Streams holds the sorted 32-bit FNV-1a hashes of at most 16 stream IDs. Nil means any stream.
 	Streams []uint32
 }
 

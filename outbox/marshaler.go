@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/messaging/cloudevent"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -53,9 +54,9 @@ func (m *Marshaler) Name(v any) string {
 }
 
 func (m *Marshaler) nameOfType(t reflect.Type) (string, error) {
-	name, ok := m.catalog.TypeName(t)
+	name, ok := inner.Of(m.catalog).TypeName(t)
 	if !ok && t != nil && t.Kind() == reflect.Pointer {
-		name, ok = m.catalog.TypeName(t.Elem())
+		name, ok = inner.Of(m.catalog).TypeName(t.Elem())
 	}
 	if !ok {
 		return "", fmt.Errorf("outbox: name event: Go type %v is no current type of the marshaler's catalog: "+
@@ -171,7 +172,7 @@ func selectPart(msg *message.Message, parts []eventstore.Part) (eventstore.Part,
 // Marshal refuses personal values, which only a store encrypts.
 func (m *Marshaler) Marshal(v any) (*message.Message, error) {
 	if p := reflect.ValueOf(v); p.Kind() == reflect.Pointer && !p.IsNil() {
-		if _, registered := m.catalog.TypeName(p.Type()); !registered {
+		if _, registered := inner.Of(m.catalog).TypeName(p.Type()); !registered {
 			v = p.Elem().Interface()
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
@@ -181,7 +182,7 @@ func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, f
 	var handled []string
 	f.Require(len(byType) > 0, "field %s: is empty: add at least one", field)
 	for _, t := range slices.SortedFunc(maps.Keys(byType), func(a, b reflect.Type) int { return cmp.Compare(a.String(), b.String()) }) {
-		name, ok := catalog.TypeName(t)
+		name, ok := inner.Of(catalog).TypeName(t)
 		f.Require(ok, "field %s: event type %s is not in Events: add it to the catalog with eventstore.TypeOf", field, t)
 		handled = append(handled, name)
 	}

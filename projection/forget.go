@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/projection/handlertx"
 	"github.com/daybook-go/daybook/internal/projection/versions"
@@ -35,7 +36,7 @@ func erasureOf(d *definition) string {
 // receivesPersonal reports whether the code of d receives events with personal fields.
 func receivesPersonal(d *definition, catalog *eventstore.Catalog) bool {
 	return d.eventTable() == nil && slices.ContainsFunc(d.types, func(name string) bool {
-		t, ok := catalog.GoType(name)
+		t, ok := inner.Of(catalog).GoType(name)
 		return ok && personal.Has(t)
 	})
 }

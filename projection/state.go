@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
@@ -70,7 +71,7 @@ func newAggregateFolds(t aggregateType, hasNil, isState bool, apply func(*decode
 		needs = 0
 	}
 	for _, name := range t.Catalog().Types() {
-		event, _ := t.Catalog().GoType(name)
+		event, _ := inner.Of(t.Catalog()).GoType(name)
 		folds = append(folds, &untypedFold{
 			event: event, kind: viewcheck.StreamID, key: storeStreamID, apply: apply, needs: needs,
 			category: t.Category(), catalog: t.Catalog(), isState: isState,
@@ -153,7 +154,7 @@ func newCategoryFilter(folds []*untypedFold, catalog *eventstore.Catalog) (filte
 	var names []string
 	for _, f := range folds {
 		if f.category == "" {
-			name, _ := catalog.TypeName(f.event)
+			name, _ := inner.Of(catalog).TypeName(f.event)
 			names = append(names, name)
 		} else if !slices.Contains(filter.categories, f.category) {
 			filter.categories = append(filter.categories, f.category)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
@@ -231,7 +232,7 @@ func (c *compiled) keyKinds() viewcheck.Keys {
 		if kind != viewcheck.StreamName && !viewcheck.ReturnsID(f.keyOfStream(c.view.keyType())) {
 			kind = viewcheck.OtherKey
 		}
-		name, _ := c.catalog.TypeName(f.event)
+		name, _ := inner.Of(c.catalog).TypeName(f.event)
 		keys.AddIn(f.category, kind, c.catalog.StoredTypes(name)...)
 	}
 	return keys
@@ -241,7 +242,7 @@ func (c *compiled) newMergeGuard() *viewcheck.MergeGuard {
 	keys := viewcheck.Keys{}
 	for _, f := range c.view.folds {
 		if f.kind == viewcheck.StreamID && !c.view.sharedIDs {
-			name, _ := c.catalog.TypeName(f.event)
+			name, _ := inner.Of(c.catalog).TypeName(f.event)
 			keys.AddIn(f.category, f.kind, c.catalog.StoredTypes(name)...)
 		}
 	}

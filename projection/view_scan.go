@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
@@ -55,7 +56,7 @@ type directStep struct {
 func (c *compiled) newDirectFolds() directFolds {
 	d := directFolds{byType: map[string]directFold{}, immutable: map[string]bool{}}
 	for t := range c.folds {
-		name, _ := c.catalog.TypeName(t)
+		name, _ := inner.Of(c.catalog).TypeName(t)
 		d.immutable[name] = isImmutable(t)
 	}
 	// Normalizing a document is only quick with all steps of its row at hand.
@@ -69,7 +70,7 @@ func (c *compiled) newDirectFolds() directFolds {
 	}
 	d.normalizes = !c.exact && (!hasFixedSize(c.stateSlice.Elem()) || slices.ContainsFunc(c.table.Values, func(column mapping.Column) bool { return column.Normalize != nil }))
 	for t, folds := range c.folds {
-		if name, _ := c.catalog.TypeName(t); len(folds) == 1 && folds[0].key != nil {
+		if name, _ := inner.Of(c.catalog).TypeName(t); len(folds) == 1 && folds[0].key != nil {
 			d.byType[name] = directFold{folds[0], d.immutable[name]}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -117,7 +118,7 @@ func TestRowsKeepNoBlockInMemory(t *testing.T) {
 // The first bulk only finds that some state cannot be stored. The next one names the event.
 func TestStateViewBlamesTheEventOfAnUnstorableState(t *testing.T) {
 	t.Parallel()
-	name, _ := testEvents.TypeName(reflect.TypeFor[added]())
+	name, _ := inner.Of(testEvents).TypeName(reflect.TypeFor[added]())
 	type state struct{ Ratios []float64 }
 	typ := aggregate.Define(stream("a").Category, func(s state, e added) state { return state{append(s.Ratios, 1/float64(e.N))} },
 		eventstore.NewCatalog(eventstore.TypeOf[added](name)))

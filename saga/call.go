@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 )
@@ -203,7 +204,7 @@ func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Conte
 	}
 	m := &reactorMachine{reader: reader{name: name, version: 1, catalog: events}, callType: "saga." + name}
 	if c.checkEvent("", "f", reflect.TypeFor[E]()) {
-		eventType, _ := events.TypeName(reflect.TypeFor[E]())
+		eventType, _ := inner.Of(events).TypeName(reflect.TypeFor[E]())
 		m.types = []string{eventType}
 	}
 	call := flow.Call{Type: m.callType, Saga: name, Field: "f", Payload: stateChain[calledEvent](c, nil), Options: opts}

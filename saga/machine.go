@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/saga/flow"
@@ -171,7 +172,7 @@ func (m *reader) typeName(event reflect.Type) (string, bool) {
 	if m.catalog == nil || event == nil {
 		return "", false
 	}
-	return m.catalog.TypeName(event)
+	return inner.Of(m.catalog).TypeName(event)
 }
 
 func (m *baseMachine) collectTypes() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
@@ -87,7 +88,7 @@ func (c *validator) checkEvent(step, field string, t reflect.Type) bool {
 	if c.catalog == nil {
 		return false
 	}
-	if _, ok := c.catalog.TypeName(t); !ok {
+	if _, ok := inner.Of(c.catalog).TypeName(t); !ok {
 		c.addError(step, "add it to the catalog with eventstore.TypeOf", "field %s: event type %s is not in Events", field, t)
 		return false
 	}

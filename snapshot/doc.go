@@ -33,7 +33,7 @@
 //     state and puts it in a bounded queue, which the repository saves in the background.
 //   - A snapshot is used only if the stream still contains its last event, at the same version and position. This
 //     excludes snapshots of uncommitted state, of events lost in a restore, and of events that a replica lacks.
-//   - A snapshot is used only by code with the same state type, codec and revision; see [Fingerprint].
+//   - A snapshot is used only by code with the same state type, codec and revision.
 //   - An older snapshot never replaces a newer one. If the newest is unusable, a load tries the one before it; see
 //     [Policy.Keep].
 //   - Failures are logged as warnings; see [Policy.Logger].

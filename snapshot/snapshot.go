@@ -11,7 +11,7 @@ import (
 // Snapshot is the encoded state of one stream at one version.
 type Snapshot struct {
 	Stream eventstore.StreamID
-	// Fingerprint identifies the state type, codec and revision that produced Data; see [Fingerprint].
+	// Fingerprint identifies the state type, codec and revision that produced Data.
 	Fingerprint string
 	// Version is the version of the last event that was applied to the state.
 	Version eventstore.Version
@@ -26,9 +26,6 @@ type Snapshot struct {
 	// validity.
 	TakenAt time.Time
 }
-
-// IsZero reports whether s is the zero Snapshot, which means that none was found.
-func (s Snapshot) IsZero() bool { return s.Version == 0 }
 
 // Store holds the newest few snapshots of each stream and fingerprint. The PostgreSQL and memory stores each provide
 // one, and repositories accept no other. A Store is safe for concurrent use. If a method fails, the repository logs the

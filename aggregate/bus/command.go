@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/forms"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/ability"
 )
@@ -218,7 +219,7 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 // keyDetail returns the extra bytes that are compared when the sender's key is reused: the payload and the target,
 // unless the key's request already covers them. It returns nil for a key that the handler derived itself, because
 // different commands may share such a key on purpose.
-func (c *Command) keyDetail(key keydetail.Key) (detail []byte, payload eventstore.Encodings) {
+func (c *Command) keyDetail(key keydetail.Key) (detail []byte, payload forms.Encodings) {
 	if !key.Inherited && key.Name != c.Key {
 		return nil, payload
 	}
@@ -226,7 +227,7 @@ func (c *Command) keyDetail(key keydetail.Key) (detail []byte, payload eventstor
 	if !key.HasRequest {
 		var err error
 		if payload, err = c.compared(); err != nil { // a local command need not be encodable
-			return nil, eventstore.Encodings{}
+			return nil, forms.Encodings{}
 		}
 		detail = keydetail.Request(c.Type, payload.Data)
 	}

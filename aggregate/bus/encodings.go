@@ -6,15 +6,15 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/base/forms"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // encodings returns the forms of c's payload that are compared when its key is reused. If the digest of a request's body
 // is compared too, the stored form lacks the new fields, because another release may read that body without them.
-func (r *route) encodings(ctx context.Context, c *Command) (e eventstore.Encodings, err error) {
+func (r *route) encodings(ctx context.Context, c *Command) (e forms.Encodings, err error) {
 	e.Data, err = r.comparedData(c)
 	pruner, payload := r.prunable(c)
 	if err != nil || pruner == nil {
@@ -89,11 +89,11 @@ func (r *route) commonForm(c *Command) (form []byte) {
 }
 
 // compared returns the encodings that are stored with the key of a command that is being executed.
-func (c *Command) compared() (eventstore.Encodings, error) {
+func (c *Command) compared() (forms.Encodings, error) {
 	s := c.state
 	if c.Key == s.generatedKey { // no other release can send it again
 		data, err := s.route.comparedData(c)
-		return eventstore.Encodings{Data: data}, err
+		return forms.Encodings{Data: data}, err
 	}
 	e, err := s.route.encodings(s.base, c)
 	if s.route.exposesIDs() && (s.queued || s.stage != nil) { // see [Command.idSource]
@@ -103,7 +103,7 @@ func (c *Command) compared() (eventstore.Encodings, error) {
 }
 
 // notingMatch returns e with an Earlier that sets *match to the form at which a store stops.
-func notingMatch(e eventstore.Encodings, match *[]byte) eventstore.Encodings {
+func notingMatch(e forms.Encodings, match *[]byte) forms.Encodings {
 	if earlier := e.Earlier; earlier != nil {
 		e.Earlier = func(yield func([]byte) bool) {
 			for data := range earlier {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/forms"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -110,7 +111,7 @@ func (b *Bus) takePlace(ctx context.Context, attempt *keydetail.Attempt, w keyde
 	}
 	record := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: personal.Redacted(payload.Data)}
 	if record.Validate() != nil { // it is too large, so only the same bytes may match
-		record.Result, payload = nil, eventstore.Encodings{Data: payload.Data}
+		record.Result, payload = nil, forms.Encodings{Data: payload.Data}
 	}
 	claim := eventstore.Claim{
 		Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Payload: payload,

@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/mirror"
 	"github.com/daybook-go/daybook/internal/store/losses"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
@@ -90,7 +90,7 @@ serve nothing until their workers have repeated those erasures.`,
 				return s.applyEpoch(ctx, pool, pgstore.EpochNew)
 			}
 			// The list comes first, so that the store cannot open without it. A tenant that is moving needs the open store.
-			added, err := s.importList(ctx, erasure.New(pool, s.schema), list)
+			added, err := s.importList(ctx, erasing.New(pool, s.schema), list)
 			if err != nil && !errors.Is(err, eventstore.ErrTenantMoved) {
 				return fmt.Errorf("the epoch is unchanged: %w", err)
 			}
@@ -150,12 +150,12 @@ func (s *settings) applyEpoch(ctx context.Context, pool *pgxpool.Pool, action pg
 	if s.json {
 		err = printJSON(s.out, map[string]any{
 			"epoch": info.Epoch, "created_at": info.CreatedAt.UTC(), "partitions": info.Partitions,
-			"made_for": info.MadeFor, "found": info.Found, "settled": info.Settled(),
+			"made_for": info.MadeFor, "found": info.Found, "settled": info.MadeFor == info.Found,
 		})
 	} else {
 		err = printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
 	}
-	if !info.Settled() {
+	if info.MadeFor != info.Found {
 		return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if the copy is complete and current, otherwise `daybook epoch new`")
 	}
 	return err

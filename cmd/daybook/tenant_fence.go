@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/mover"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
@@ -141,7 +142,7 @@ The command refuses a copy with writes that the newer copy lacks. Save them with
 				if discard {
 					removal.Reason += ", with --discard-writes"
 				}
-				if err := erasure.New(c.Pools[s.shard], s.schema).Start(ctx, removal); err != nil {
+				if err := erasing.New(c.Pools[s.shard], s.schema).Start(ctx, removal); err != nil {
 					return err
 				}
 				return printf(s.out, s.hint("Tenant %s has left this shard. `daybook erasure list` shows the removal of its data.\n"), args[0])

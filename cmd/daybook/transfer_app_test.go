@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -70,7 +71,7 @@ func (s transferStore) join(keyset string, guests ...string) {
 
 func (s transferStore) forget(subject string) {
 	s.t.Helper()
-	livetest.Check(s.t, erasure.New(s.pool, "").Start(s.t.Context(), erasure.Request{Subject: subject, Actor: "support", Reason: "ticket 7"}))
+	livetest.Check(s.t, erasing.New(s.pool, "").Start(s.t.Context(), erasure.Request{Subject: subject, Actor: "support", Reason: "ticket 7"}))
 }
 
 // wantEmails runs the App until it is idle, and compares the rows of its view.

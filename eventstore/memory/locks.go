@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
 )
 
-// WithStreamsLocked runs f while other appends to the streams are blocked; see [eventstore.StreamLocker]. Callers that
+// WithStreamsLocked runs f while other appends to the streams are blocked; see [eventstore.LockedStreams]. Callers that
 // wait for the same stream get its lock in arrival order.
 //
 // If f appends to a stream or idempotency key that was not passed to this call, and another caller holds its lock, the

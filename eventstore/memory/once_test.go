@@ -112,7 +112,7 @@ func ExampleStore_AppendOnce() {
 			fmt.Println(err)
 			return
 		}
-		fmt.Printf("%s at version %d, repeated: %t\n", first.Result, first.Versions()[account], first.Repeated)
+		fmt.Printf("%s at version %d, repeated: %t\n", first.Result, first.Streams[0].Version, first.Repeated)
 	}
 	claim.Request = []byte("withdraw 500 from account 42")
 	_, _, err := store.FirstOutcome(ctx, claim)

@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Status summarizes the store and its consumers for an operator.
@@ -50,6 +49,7 @@ type ConsumerStatus struct {
 	// zero while a worker holds the lease, and for an inline projection, which needs no worker.
 	NoWorkerSince time.Time
 	// Applied is the checkpoint: every event at or below it has been processed. An inline projection is never behind.
+	// For an inbox, it is a position in the producer's store, and Positions and Oldest are zero.
 	Applied eventstore.Position
 	// Positions is the distance to the safe head, which is an upper bound on the number of unprocessed events.
 	Positions int64
@@ -61,10 +61,6 @@ type ConsumerStatus struct {
 	// for an operator, and that are catching up on their queued messages.
 	Parked int64
 }
-
-// Foreign reports whether Applied is a position in another store, as it is for an inbox. The lag is then unknown here,
-// so Positions and Oldest are zero. Use the inbox's Lag method instead.
-func (c ConsumerStatus) Foreign() bool { return registry.Kind(c.Kind).IsForeign() }
 
 // Defect is an inconsistency in the stored data that Daybook cannot have caused.
 type Defect struct {
@@ -86,12 +82,9 @@ type EpochInfo struct {
 	CreatedAt  time.Time
 	Partitions int
 	// MadeFor is the cluster and database recorded with the epoch. Found is the cluster and database of the current
-	// connection.
+	// connection. They differ after a restore or a copy, until you run `daybook epoch`.
 	MadeFor, Found string
 }
-
-// Settled reports whether the store is still in the database recorded with its epoch.
-func (i EpochInfo) Settled() bool { return i.MadeFor == i.Found }
 
 // Blocker describes a transaction that holds back the safe head.
 type Blocker struct {

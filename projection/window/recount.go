@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/projection/versions"
@@ -120,7 +121,7 @@ func (v *View[S]) subject() viewcheck.Subject {
 	}
 	s.Fold.Start = v.startReplay
 	for event, fold := range v.spec.folds {
-		if name, _ := v.spec.Events.TypeName(event); viewcheck.ReturnsID(fold.keyOf) {
+		if name, _ := inner.Of(v.spec.Events).TypeName(event); viewcheck.ReturnsID(fold.keyOf) {
 			s.Keys.Add(viewcheck.LikelyID, v.spec.Events.StoredTypes(name)...)
 		}
 	}

@@ -1,4 +1,4 @@
-// Package erasure erases the personal data of a subject. With an App, call App.Forget, which returns a [Status]:
+// Package erasure erases the personal data of a subject. Call App.Forget, which returns a [Status]:
 //
 //	status, err := app.Forget(ctx, "42", "support", "ticket 7")
 //
@@ -15,7 +15,7 @@
 //
 // A request with DeleteTenant does the same for all streams of a tenant, in batches, and removes its other data too.
 //
-// Every step is stored, so any process can continue after a crash: see [Erasures.Run].
+// Every step is stored, so any process with workers can continue after a crash.
 //
 // The [Status] of a completed erasure names the values that remain and the places that it could not check. Backups,
 // logs, untagged fields and the subject's ID are never erased.
@@ -36,6 +36,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/store/bulk"
@@ -103,19 +104,27 @@ func (r Request) validate() error {
 
 // Erasures starts and tracks the erasures of one store. It is safe for concurrent use.
 type Erasures struct {
+	internalsPart
+
 	pool    *pgxpool.Pool
 	schema  string
 	sources *diagnostic.Sources
 }
 
-// New returns the erasures of the store in schema, by default "daybook". It does not connect.
-func New(pool *pgxpool.Pool, schema string) *Erasures {
-	return &Erasures{pool: pool, schema: cmp.Or(schema, pgsql.DefaultSchema), sources: new(diagnostic.Sources)}
+// internals has the methods that App and the tools need beyond those of applications.
+type internals struct{ erasures *Erasures }
+
+type internalsPart = inner.Part[internals]
+
+// Init binds e, which has this part, to the store in schema, by default "daybook". It does not connect.
+func (in *internals) Init(e *Erasures, pool *pgxpool.Pool, schema string) {
+	in.erasures = e
+	e.pool, e.schema, e.sources = pool, cmp.Or(schema, pgsql.DefaultSchema), new(diagnostic.Sources)
 }
 
 // Start destroys the subject's key and records the request. This cannot be undone: the subject never gets another key,
-// even if it had none. [Erasures.Await] or [Erasures.Run] does the remaining work. Start refuses a subject without data if
-// another spelling of it has some, such as a UUID in lower case.
+// even if it had none. [Erasures.Await] or the App's workers do the remaining work. Start refuses a subject without data
+// if another spelling of it has some, such as a UUID in lower case.
 //
 // With Request.Stream, it closes that stream for good. The error matches [eventstore.ErrStreamNotFound] if the stream has
 // never had an event. It refuses a stream that an unfinished saga instance uses.
@@ -222,7 +231,7 @@ func (e *Erasures) sql(text string) string { return pgsql.Expand(e.sources.Adapt
 
 func (e *Erasures) check() error {
 	if e.pool == nil {
-		return errors.New("pool is nil: pass the store's pool to New")
+		return errors.New("pool is nil: pass the store's pool to daybook.New, and use App.Erasures")
 	}
 	return pgsql.CheckSchema(e.schema)
 }

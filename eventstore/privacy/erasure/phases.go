@@ -10,8 +10,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/app/instrument"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/projection/versions"
@@ -45,31 +46,23 @@ const (
 	lockClass = "1701994867"
 )
 
-// Run continues unfinished erasures and repeats outdated ones, until ctx ends. Failures are logged to logger, by default
-// [slog.Default], and retried. Any number of processes may call Run. An App calls it if it has workers. Run opens one
-// connection of its own, with the settings of the pool, and another while it rebuilds a search index.
-func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
+// Run continues unfinished erasures and repeats outdated ones, until ctx ends. Failures are logged and retried. Any number
+// of processes may call Run. It looks for work through polled, so an App without erasures needs no connection for them.
+// For the work, it opens one connection with the settings of polled, and another while it rebuilds a search index.
+func (in *internals) Run(ctx context.Context, polled *pgxpool.Pool, logger *slog.Logger) error {
+	e := in.erasures
 	if err := e.check(); err != nil {
 		return e.wrapError(err)
 	}
 	reporter, leave := service.Reporter(ctx, e.schema, e.pool)
 	defer leave()
-	env, _ := instrument.EnvFrom(ctx)
-	workers, inApp := env.Pool.(*service.Pool)
-	settings := e.pool
-	if inApp {
-		settings = workers.Background
-	}
-	pool, err := service.OpenSide(settings.Config())
+	pool, err := service.OpenSide(polled.Config())
 	if err != nil {
 		return e.wrapError(err)
 	}
 	defer pool.Close()
-	polled := pool
-	if inApp { // an App without erasures then needs no connection for them
-		polled = workers.Background
-	}
-	worker := New(pool, e.schema)
+	worker := new(Erasures)
+	inner.Of(worker).Init(worker, pool, e.schema)
 	var revisited time.Time
 	var settled string // the digest of the personal tags with which no erasure was pending or outdated
 	advance := func(ctx context.Context) error {

@@ -94,7 +94,8 @@ func (e *Erasures) All(ctx context.Context) iter.Seq2[Status, error] {
 }
 
 // OldestDeletion returns the unfinished deletion that was requested first. found is false if there is none.
-func (e *Erasures) OldestDeletion(ctx context.Context) (s Status, found bool, err error) {
+func (in *internals) OldestDeletion(ctx context.Context) (s Status, found bool, err error) {
+	e := in.erasures
 	page, err := e.read(ctx, "completed_at IS NULL AND starts_with(subject, $1) ORDER BY requested_at LIMIT 1", control.DeletionPrefix)
 	if err != nil || len(page) == 0 {
 		return s, false, e.wrapError(err)
@@ -210,11 +211,7 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 		case !u.Callback && slices.Contains(readers.Due, u.Name):
 			u.Waits = "waits for the projections that it reads"
 		case !u.Live:
-			u.Waits += ", but has no worker: start the application"
-			if u.IsInline() {
-				u.Waits += " (without App, list it in projection.Config.Inline)"
-			}
-			u.Waits += ifRemoved(u.Kind, u.Ref)
+			u.Waits += ", but has no worker: start the application" + ifRemoved(u.Kind, u.Ref)
 			fallthrough
 		case u.Callback:
 			s.outlook = min(s.outlook, stalled)

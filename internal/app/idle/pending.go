@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/mirror"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
@@ -205,7 +205,7 @@ func (load *Workload) finishErasures(ctx context.Context) (work string, _ error)
 	if err := load.Background.QueryRow(ctx, pgsql.Expand(sql, load.Schema)).Scan(&pending); !pending {
 		return "", err
 	}
-	erasures := erasure.New(load.Pool, load.Schema)
+	erasures := erasing.New(load.Pool, load.Schema)
 	for status, err := range erasures.All(ctx) {
 		if err == nil && !status.Complete() {
 			work = "an erasure is pending: see `daybook erasure list`"

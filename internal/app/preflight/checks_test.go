@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/losses"
@@ -298,8 +299,8 @@ func testErasures(f *fixture) {
 	f.place("order", "1")
 	f.passes(c, "erasures")
 
-	erasures := erasure.New(f.Pool, "daybook")
-	livetest.Start(f, func(ctx context.Context) error { return erasures.Run(ctx, f.log.Logger()) })
+	erasures := erasing.New(f.Pool, "daybook")
+	livetest.Start(f, func(ctx context.Context) error { return inner.Of(erasures).Run(ctx, f.Pool, f.log.Logger()) })
 	_, err := erasures.Await(f.Context(), erasure.Request{Subject: "ann", Actor: "test", Reason: "test"})
 	livetest.Check(f, err)
 	f.passes(c, "erasures")

@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 )
 
 // checkKMS refuses personal fields without a source of keys. A start fails on that when it opens the keys.
@@ -31,5 +31,5 @@ func lostTagFindings(ctx context.Context, in input) ([]Finding, error) {
 
 // erasureFindings reports personal data that remains after an erasure.
 func erasureFindings(ctx context.Context, in input) ([]Finding, error) {
-	return erasure.New(in.Pool, in.Schema).Findings(ctx)
+	return erasing.New(in.Pool, in.Schema).Findings(ctx)
 }

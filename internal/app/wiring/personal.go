@@ -30,7 +30,7 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 	}
 	personalTypes := func(c *eventstore.Catalog, names []string) (types []reflect.Type) {
 		for _, name := range names {
-			t, _ := c.GoType(name)
+			t, _ := inner.Of(c).GoType(name)
 			if checkTags("event", name, t); personal.Has(t) {
 				types = append(types, t)
 			}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/protocol"
 )
@@ -75,10 +76,10 @@ func (w *Program) checkEventNames() error {
 // checkCatalog reports the Go types in events that the aggregates store only under other names.
 func (w *Program) checkCatalog(kind, consumer string, events *eventstore.Catalog) (errs []error) {
 	for _, name := range events.Types() {
-		goType, _ := events.GoType(name)
+		goType, _ := inner.Of(events).GoType(name)
 		var stored []string
 		for _, a := range w.Aggregates {
-			if other, ok := a.Events.TypeName(goType); ok {
+			if other, ok := inner.Of(a.Events).TypeName(goType); ok {
 				stored = append(stored, other)
 			}
 		}

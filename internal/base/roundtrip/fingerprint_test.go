@@ -1,11 +1,11 @@
-package snapshot_test
+package roundtrip_test
 
 import (
 	"reflect"
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/snapshot"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 type leaf struct{ At time.Time }
@@ -24,7 +24,7 @@ type marked struct {
 func TestFingerprintChangesWithShape(t *testing.T) {
 	t.Parallel()
 	fingerprintOf := func(v any) string {
-		return snapshot.Fingerprint(reflect.TypeOf(v), "application/msgpack", 0)
+		return roundtrip.Fingerprint(reflect.TypeOf(v), "application/msgpack", 0)
 	}
 	base := fingerprintOf(struct{ A int }{})
 	if base != fingerprintOf(struct{ A int }{}) || len(base) != 32 {
@@ -49,8 +49,8 @@ func TestFingerprintChangesWithShape(t *testing.T) {
 		"nested":       fingerprintOf(leaf{}),
 		"inside":       fingerprintOf(struct{ L struct{ A int } }{}),
 		"inside other": fingerprintOf(struct{ L struct{ A uint } }{}),
-		"codec":        snapshot.Fingerprint(reflect.TypeOf(struct{ A int }{}), "application/json", 0),
-		"revision":     snapshot.Fingerprint(reflect.TypeOf(struct{ A int }{}), "application/msgpack", 1),
+		"codec":        roundtrip.Fingerprint(reflect.TypeOf(struct{ A int }{}), "application/json", 0),
+		"revision":     roundtrip.Fingerprint(reflect.TypeOf(struct{ A int }{}), "application/msgpack", 1),
 	}
 	seen := map[string]string{}
 	for name, fingerprint := range different {
@@ -72,7 +72,7 @@ func TestFingerprintChangesWithShape(t *testing.T) {
 // The fingerprint covers named types inside maps, slices and pointers.
 func TestFingerprintCoversNestedTypes(t *testing.T) {
 	t.Parallel()
-	fingerprintOf := func(v any) string { return snapshot.Fingerprint(reflect.TypeOf(v), "", 0) }
+	fingerprintOf := func(v any) string { return roundtrip.Fingerprint(reflect.TypeOf(v), "", 0) }
 	before := func() string {
 		type item struct{ N int }
 		type state struct{ Items map[string][]*item }

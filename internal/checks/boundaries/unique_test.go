@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -136,7 +137,7 @@ SELECT string_agg(concat_ws(':', name, subject, value), ' ' ORDER BY position, n
 		t.Errorf("got %v, want a refusal without the value", err)
 	}
 
-	livetest.Check(t, erasure.New(pool, "").Start(t.Context(), erasure.Request{Subject: "a", Actor: "test", Reason: "test"}))
+	livetest.Check(t, erasing.New(pool, "").Start(t.Context(), erasure.Request{Subject: "a", Actor: "test", Reason: "test"}))
 	wantRows("mail:b: room::r")
 	wantOwner(t, s, mail, "ann@example.org", "")
 	wantOwner(t, s, mail, "bo@example.org", "1")

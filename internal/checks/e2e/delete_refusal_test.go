@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -86,7 +87,7 @@ func TestDeletionNamesRemedyForRemovedView(t *testing.T) {
 	var status erasure.Status
 	livetest.Eventually(t, "the rebuild waits", func() bool {
 		var err error
-		status, _, err = app.Erasures().OldestDeletion(ctx)
+		status, _, err = inner.Of(app.Erasures()).OldestDeletion(ctx)
 		livetest.Check(t, err)
 		pending := fmt.Sprint(status.Pending)
 		if strings.Contains(pending, "events are removed") && status.Events != 1 {

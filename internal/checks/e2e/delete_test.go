@@ -19,7 +19,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -330,8 +332,8 @@ func TestDeleteStreamWaitsForConsumersAndNamesWhatRemains(t *testing.T) {
 
 // runDeleter is a child process that deletes two streams.
 func runDeleter(ctx context.Context, w livetest.Worker) error {
-	erasures := erasure.New(w.Pool, "")
-	return errors.Join(erasures.Start(ctx, deletionOf("ann")), erasures.Start(ctx, deletionOf("cat")), erasures.Run(ctx, nil))
+	erasures := erasing.New(w.Pool, "")
+	return errors.Join(erasures.Start(ctx, deletionOf("ann")), erasures.Start(ctx, deletionOf("cat")), inner.Of(erasures).Run(ctx, w.Pool, nil))
 }
 
 func TestDeletionsSurviveKillsAndShareOneRebuild(t *testing.T) {

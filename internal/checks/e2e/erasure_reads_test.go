@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -194,7 +194,7 @@ func TestDeletionReachesWhatHandlersLoadWithoutApp(t *testing.T) {
 	livetest.Check(t, recordVisit(ctx, store, "ann"))
 	livetest.Until(t, fx.pool, "the address is copied", "SELECT EXISTS (SELECT FROM copied_v1.copied WHERE email = $1)", emailOf("ann"))
 
-	_, err = erasure.New(fx.pool, "").Await(ctx, deletionOf("ann"))
+	_, err = erasing.New(fx.pool, "").Await(ctx, deletionOf("ann"))
 	livetest.Check(t, err)
 	fx.wantEmailIn(fx.dumpTables(), "ann", "")
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -203,11 +204,11 @@ func TestForgetWaitsForAMissingPrivilege(t *testing.T) {
 	role := pgx.Identifier{livetest.QueryValue[string](t, worker, "SELECT current_user")}.Sanitize()
 	request := erasure.Request{Subject: "bob", Actor: "support", Reason: "test"}
 	livetest.Exec(t, fx.pool, "REVOKE EXECUTE ON FUNCTION daybook.erase_all_copies FROM "+role)
-	_, err := erasure.New(worker, "").Await(fx.longContext(), request)
+	_, err := erasing.New(worker, "").Await(fx.longContext(), request)
 	apptest.WantError(t, err, "permission denied for function erase_all_copies")
 
 	livetest.Exec(t, fx.pool, "GRANT EXECUTE ON FUNCTION daybook.erase_all_copies TO "+role)
-	_, err = erasure.New(worker, "").Await(fx.longContext(), request)
+	_, err = erasing.New(worker, "").Await(fx.longContext(), request)
 	livetest.Check(t, err)
 	dump := fx.dumpTables()
 	fx.wantEmailIn(dump, "bob", "")

@@ -24,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -177,7 +178,7 @@ func (fx privacyFixture) awaitPending(text string) {
 	fx.Helper()
 	var last string
 	livetest.Eventually(fx, "an erasure reports "+text, func() bool {
-		for s, err := range erasure.New(fx.pool, "").All(fx.Context()) {
+		for s, err := range erasing.New(fx.pool, "").All(fx.Context()) {
 			livetest.Check(fx, err)
 			last = strings.Join(s.Pending, "; ")
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -159,7 +160,7 @@ SELECT 'search_path=pg_catalog, pg_temp' = ANY (proconfig) AND NOT has_function_
 		apptest.WantError(t, err, "is not being forgotten")
 	}
 	for _, subject := range subjects[1:] {
-		livetest.Check(t, erasure.New(worker, "").Start(t.Context(), erasure.Request{Subject: subject, Actor: "support", Reason: "test"}))
+		livetest.Check(t, erasing.New(worker, "").Start(t.Context(), erasure.Request{Subject: subject, Actor: "support", Reason: "test"}))
 		livetest.Exec(t, worker, "UPDATE daybook.erasures SET streams = '{card-of-bob}'")
 		livetest.Exec(t, worker, "SELECT daybook.erase_all_copies(ARRAY[$1::text])", subject)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -162,7 +163,7 @@ func TestErasuresAreReappliedAfterARestore(t *testing.T) {
 	fx.runPGClient("pg_restore", backup)
 	_, err := pgstore.SetEpoch(t.Context(), fx.pool, "daybook", pgstore.EpochNew)
 	livetest.Check(t, err)
-	if added, err := erasure.New(fx.pool, "").Import(t.Context(), &list); added != 1 || err != nil {
+	if added, err := erasing.New(fx.pool, "").Import(t.Context(), &list); added != 1 || err != nil {
 		t.Fatalf("imported %d: %v", added, err)
 	}
 	app = fx.start(fx.newApp(view))

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -28,7 +29,7 @@ func TestAnUpcasterInvalidatesSnapshots(t *testing.T) {
 	appendTab(t, store, "1", encodeTab(t, oldTabEvents, chargedV1{5}))
 	livetest.Check(t, aggregate.NewRepository(store, tabType(oldTabEvents), snapshots).Snapshots().Rebuild(t.Context(), "1"))
 
-	plain := snapshot.Fingerprint(reflect.TypeFor[tab](), eventstore.Msgpack.ContentType(), 0)
+	plain := roundtrip.Fingerprint(reflect.TypeFor[tab](), eventstore.Msgpack.ContentType(), 0)
 	if stored, _, err := store.Snapshots().Load(t.Context(), eventstore.NewStreamID("tab", "1"), plain, 0); err != nil || stored.Version != 1 {
 		t.Errorf("a catalog without upcasters changed the fingerprint: %+v, %v", stored, err)
 	}

@@ -82,7 +82,7 @@ func testOnce(t *testing.T, open Open) {
 		if diff := cmp.Diff([]eventstore.OutcomeStream{{Stream: a, Version: 3, Events: 2}, {Stream: checked}, {Stream: b, Version: 1, Events: 1}}, first.Streams); diff != "" {
 			t.Error(diff)
 		}
-		wantToken(t, store, eventstore.AppendResult{Versions: first.Versions(), Token: first.Token}, a, b)
+		wantToken(t, store, eventstore.AppendResult{Versions: Versions(first), Token: first.Token}, a, b)
 		if at := readStream(t, store, b, eventstore.Range{})[0].RecordedAt; !at.Equal(first.RecordedAt) {
 			t.Errorf("the event has RecordedAt %v, but the outcome has %v", at, first.RecordedAt)
 		}
@@ -244,4 +244,13 @@ func testOnce(t *testing.T, open Open) {
 			got.Result[0] = 'y'
 		}
 	})
+}
+
+// Versions returns the version of each stream after the command that has the outcome o.
+func Versions(o eventstore.Outcome) map[eventstore.StreamID]eventstore.Version {
+	versions := make(map[eventstore.StreamID]eventstore.Version, len(o.Streams))
+	for _, s := range o.Streams {
+		versions[s.Stream] = s.Version
+	}
+	return versions
 }

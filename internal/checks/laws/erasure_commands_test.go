@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -86,7 +86,7 @@ func TestEarlierDeletionReportsCommandsWhoseOperationsHaveExpired(t *testing.T) 
 INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, id, type, tenant, flags, causation_id, data)
 SELECT p, p, o.partition, 'replies', o.key, gen_random_uuid(), 'daybook.command.reply', o.tenant, o.flags, o.id::text, '\x80'
   FROM (SELECT * FROM daybook.outbox WHERE topic = 'commands' LIMIT 1) o, nextval('daybook.log_position') p`)
-	status, err := erasure.New(w.pool, "").Await(t.Context(), request)
+	status, err := erasing.New(w.pool, "").Await(t.Context(), request)
 	want := []string{"commands for its ID that are queued, or that the outbox retains (rows: 2)", "replies to commands for its ID that the outbox retains (rows: 1)"}
 	if !status.Complete() || err != nil || !slices.ContainsFunc(status.Findings(), finding.Stops) || !slices.Equal(status.NotErased, want) {
 		t.Errorf("got %q, %v, want %q and a finding that fails the call", status.NotErased, err, want)

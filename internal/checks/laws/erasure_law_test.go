@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -62,7 +63,7 @@ func TestNoQueryReturnsAnErasedValueWithKills(t *testing.T) {
 		people, requests := w.drawErasures(rt)
 		w.stop()
 		for _, r := range requests {
-			livetest.Check(w, erasure.New(w.pool, "").Start(t.Context(), r))
+			livetest.Check(w, erasing.New(w.pool, "").Start(t.Context(), r))
 		}
 		role := w.pool.Config().ConnConfig
 		job, err := json.Marshal(erasureJob{w.program, role.User, role.Password})

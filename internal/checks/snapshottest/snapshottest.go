@@ -96,7 +96,7 @@ func (f *fixture) wantLoadBefore(t *testing.T, fingerprint string, before, versi
 	t.Helper()
 	got, events, err := f.snapshots.Load(t.Context(), f.stream, fingerprint, before)
 	must(t, err)
-	if got.Version != version || got.IsZero() != (version == 0) {
+	if got.Version != version || got.Version == 0 != (version == 0) {
 		t.Fatalf("fingerprint %q: got a snapshot at version %d, want %d", fingerprint, got.Version, version)
 	}
 	next := first
@@ -261,7 +261,7 @@ func testMismatch(t *testing.T, f *fixture) {
 		f.save(t, s)
 		got, events, err := f.snapshots.Load(t.Context(), f.stream, "one", 0)
 		must(t, err)
-		if got.IsZero() {
+		if got.Version == 0 {
 			continue
 		}
 		for e, err := range events {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -78,7 +79,7 @@ INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('relay', 1, 'rel
 		"a stream":    {{Stream: "member-acme/3"}},
 	} {
 		rows := rowsRead(t, pool, func() {
-			erasures := erasure.New(pool, "")
+			erasures := erasing.New(pool, "")
 			for i := range requests {
 				requests[i].Actor = "test"
 				requests[i].Reason = "test"

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -161,7 +162,7 @@ SELECT v, gen_random_uuid(), partition, 1 << 24, stream_id, 'bulk', 'mover', '' 
 	livetest.Check(t, run("UPDATE daybook.tenants SET state = 'left' WHERE name = 'mover'"))
 	livetest.Check(t, app.Erasures().Start(ctx, moved))
 	livetest.Check(t, run("SELECT daybook.remove_tenant('daybook_deletion-moved mover', 'streams')")) // and then the process dies
-	if s, _, err := app.Erasures().OldestDeletion(ctx); err != nil || s.Tenant != "mover" || s.Events != 10_000 || len(s.Pending) == 0 {
+	if s, _, err := inner.Of(app.Erasures()).OldestDeletion(ctx); err != nil || s.Tenant != "mover" || s.Events != 10_000 || len(s.Pending) == 0 {
 		t.Errorf("after one batch, the status is %+v, %v", s, err)
 	}
 	deletionVerify(t, app)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
@@ -19,7 +20,7 @@ func (a Admin) Omitted() (found []finding.Finding) {
 			for _, rule := range tagged[sibling].Rules {
 				fields := rule.Fields()
 				for _, name := range w.Events.Types() {
-					goType, _ := w.Events.GoType(name)
+					goType, _ := inner.Of(w.Events).GoType(name)
 					subject := rule.Name + ":" + name
 					if own.has(pair{rule.Name, name}) || !hasFields(goType, fields) ||
 						slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Subject == subject }) {

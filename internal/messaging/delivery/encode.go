@@ -38,7 +38,7 @@ func (e *encoder) encode(m eventstore.OutboxMessage, previous eventstore.Positio
 		}
 	}
 	h[outbox.HeaderKind] = string(outbox.KindMessage)
-	if m.IsEvent() {
+	if m.Version > 0 {
 		h[outbox.HeaderKind] = string(outbox.KindEvent)
 		set(outbox.HeaderSubject, m.Stream.String())
 		h[outbox.HeaderStreamVersion] = strconv.FormatInt(int64(m.Version), 10)
@@ -109,7 +109,7 @@ func (e *encoder) encodeMarker(m eventstore.OutboxMessage, previous eventstore.P
 
 // partitionKeyOf returns m's partition key, which for an event defaults to its stream ID.
 func partitionKeyOf(m eventstore.OutboxMessage) string {
-	if m.PartitionKey == "" && m.IsEvent() {
+	if m.PartitionKey == "" && m.Version > 0 {
 		return m.Stream.String()
 	}
 	return m.PartitionKey

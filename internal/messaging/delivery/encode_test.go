@@ -188,7 +188,7 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantKind := outbox.KindMessage
-		if m.IsEvent() {
+		if m.Version > 0 {
 			wantKind = outbox.KindEvent
 		}
 		want := outbox.Received{OutboxMessage: m, Kind: wantKind, Epoch: testEpoch, Previous: previous}

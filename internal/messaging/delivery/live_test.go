@@ -160,7 +160,7 @@ func TestLiveDeliversOnlyMessages(t *testing.T) {
 	}
 	m := typicalEvent()
 	m.Topic, m.Version, m.Position = "orders", 9, at(9)
-	if r := got[1]; r.Epoch != testEpoch || r.Previous != at(4) || !r.IsEvent() || fmt.Sprint(r.OutboxMessage) != fmt.Sprint(m) {
+	if r := got[1]; r.Epoch != testEpoch || r.Previous != at(4) || r.Version == 0 || fmt.Sprint(r.OutboxMessage) != fmt.Sprint(m) {
 		t.Errorf("got\n%+v\nwant\n%+v", r, m)
 	}
 }

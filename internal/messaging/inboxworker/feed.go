@@ -237,7 +237,7 @@ func (f *feed) accept(dl delivery) {
 
 func (f *feed) enqueue(dl delivery, since time.Time) {
 	it := &item{Received: dl.decoded, deliveries: []delivery{dl}, since: since}
-	if it.PartitionKey == "" && it.IsEvent() {
+	if it.PartitionKey == "" && it.Version > 0 {
 		it.PartitionKey = it.Stream.String()
 	}
 	f.pending = append(f.pending, it)

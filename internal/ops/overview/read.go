@@ -11,8 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/control"
+	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/store/blocking"
@@ -213,7 +214,7 @@ func (r *reader) readDeletion(ctx context.Context) (err error) {
 	var pending bool // checked first, because the full status reads pg_locks
 	if err = r.pool.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT FROM ("+versions.PendingErasuresSQL+") e WHERE "+control.IsDeletionSQL+")", r.Schema)).
 		Scan(&pending); pending {
-		r.deletion, _, err = erasure.New(r.pool, r.Schema).OldestDeletion(ctx)
+		r.deletion, _, err = inner.Of(erasing.New(r.pool, r.Schema)).OldestDeletion(ctx)
 	}
 	return err
 }

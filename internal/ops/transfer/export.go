@@ -15,9 +15,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
@@ -165,7 +165,7 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 	if result.Keys, err = d.exportKeys(ctx, records, tenants); err != nil {
 		return result, fmt.Errorf("export the keys: %w", err)
 	}
-	for status, err := range erasure.New(d.Pool, d.Schema).All(ctx) {
+	for status, err := range erasing.New(d.Pool, d.Schema).All(ctx) {
 		if err != nil {
 			return result, err
 		} else if status.Subject+status.Stream == "" || !d.includes(tenants, status.Tenant) {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
@@ -139,7 +139,7 @@ const isNewErasureSQL = `kind = 'erasure' AND NOT EXISTS (SELECT FROM {schema}.e
     OR CASE kind WHEN 'deletion' THEN NOT {schema}.is_deleted(stream_id) END`
 
 func (im *importer) storeErasures(ctx context.Context) error {
-	erasures := erasure.New(im.Pool, im.Schema)
+	erasures := erasing.New(im.Pool, im.Schema)
 	var line int64
 	var data []byte
 	rows, _ := im.conn.Query(ctx, im.sql(`SELECT position, data FROM lines l WHERE `+isNewErasureSQL+` ORDER BY 1`))

@@ -5,8 +5,9 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"errors"
-	"iter"
 	"slices"
+
+	"github.com/daybook-go/daybook/internal/base/forms"
 )
 
 // Request is a command whose content is compared when its idempotency key is used again.
@@ -17,15 +18,9 @@ import (
 // With Stable, the hash and each digest are a pair: one part stands for Data, and one for Stable. A reader that does not
 // know the command's Go type can still compare the first.
 type Request struct {
-	Encodings
+	forms.Encodings
 	// Hash returns the HMAC-SHA-256 of the request with the given payload.
 	Hash func(data []byte) []byte
-}
-
-// Encodings has the fields of eventstore.Encodings.
-type Encodings struct {
-	Data, Stable, Whole []byte
-	Earlier             iter.Seq[[]byte]
 }
 
 // A pair has the size of a hash. It consists of the start of one hash, the middle of another, and a constant that
@@ -48,11 +43,11 @@ func pair(ofData, ofStable []byte) []byte {
 
 // ParseRequest finds the payload in the request of a claim: operation, 0, command type, 0, payload and target. Unless
 // the payload is that of known, only an envelope is found.
-func ParseRequest(request []byte, known Encodings, hash func(request []byte) []byte) Request {
+func ParseRequest(request []byte, known forms.Encodings, hash func(request []byte) []byte) Request {
 	_, rest, _ := bytes.Cut(request, []byte{0})
 	_, rest, _ = bytes.Cut(rest, []byte{0})
 	if len(known.Data) == 0 || !bytes.HasPrefix(rest, known.Data) {
-		known = Encodings{Data: rest[:new(envelope).parsePrefix(rest)]}
+		known = forms.Encodings{Data: rest[:new(envelope).parsePrefix(rest)]}
 	}
 	return Request{known, func(data []byte) []byte {
 		return hash(slices.Concat(request[:len(request)-len(rest)], data, rest[len(known.Data):]))

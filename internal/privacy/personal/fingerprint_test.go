@@ -5,6 +5,8 @@ import (
 	"crypto/sha256"
 	"slices"
 	"testing"
+
+	"github.com/daybook-go/daybook/internal/base/forms"
 )
 
 // An erasure destroys only what is stored for its subject, so nothing else may depend on that subject's values.
@@ -18,7 +20,7 @@ func TestJoinedValuesStayErasable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		request := ParseRequest(slices.Concat([]byte("append\x00events\x00"), joined), Encodings{}, func(request []byte) []byte {
+		request := ParseRequest(slices.Concat([]byte("append\x00events\x00"), joined), forms.Encodings{}, func(request []byte) []byte {
 			sum := sha256.Sum256(request)
 			return sum[:]
 		})

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/forms"
 	"github.com/daybook-go/daybook/internal/command/chain"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -108,7 +109,7 @@ func (l linkedAppender) needsPlace(writes []eventstore.Write, request []byte) bo
 	if !l.link.More || l.link.Independent {
 		return false
 	}
-	readsKeys := personal.IsEnvelope(personal.ParseRequest(request, personal.Encodings{}, nil).Data)
+	readsKeys := personal.IsEnvelope(personal.ParseRequest(request, forms.Encodings{}, nil).Data)
 	for _, w := range writes {
 		readsKeys = readsKeys || slices.ContainsFunc(w.Events, func(e eventstore.EventData) bool { return personal.IsMarked(e.Data) })
 	}

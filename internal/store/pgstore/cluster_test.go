@@ -116,12 +116,12 @@ func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 			t.Fatalf("%s: got %v, want a HistoryError that names both remedies", name, err)
 		}
 		info, err := pgstore.ReadEpoch(t.Context(), pool, "")
-		if err != nil || info.Settled() || info.Epoch != store.Epoch() || info.MadeFor == info.Found {
+		if err != nil || info.Epoch != store.Epoch() || info.MadeFor == info.Found {
 			t.Errorf("%s: before SetEpoch: got %+v, %v, want the old epoch, not settled", name, info, err)
 		}
 		// A logical copy leaves the sequence behind the rows.
 		mustExec(t, pool, `SELECT setval('daybook.log_position', 1)`)
-		if info, err = pgstore.SetEpoch(t.Context(), pool, "", action); err != nil || !info.Settled() {
+		if info, err = pgstore.SetEpoch(t.Context(), pool, "", action); err != nil || info.MadeFor != info.Found {
 			t.Fatalf("%s: SetEpoch: %+v, %v", name, info, err)
 		}
 		if (info.Epoch == store.Epoch()) != (action == pgstore.EpochKeep) {

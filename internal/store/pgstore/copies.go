@@ -51,7 +51,7 @@ func notePage(ctx context.Context, page protocol.Page) {
 
 // noteSnapshot recognizes a state with personal values by the erasure count in its fingerprint, as erase_all_copies does.
 func noteSnapshot(ctx context.Context, snap snapshot.Snapshot) {
-	if handler := copies.From(ctx); handler != nil && !snap.IsZero() {
+	if handler := copies.From(ctx); handler != nil && snap.Version != 0 {
 		handler.NoteStream(snap.Stream.Category, strings.Contains(snap.Fingerprint, "+e"))
 	}
 }

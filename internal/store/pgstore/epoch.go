@@ -38,7 +38,7 @@ type epochReading struct {
 }
 
 func (i epochReading) check() error {
-	if i.Settled() {
+	if i.MadeFor == i.Found {
 		return nil
 	}
 	return &eventstore.HistoryError{

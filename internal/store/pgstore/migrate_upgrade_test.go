@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/checks/eventstoretest"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -166,7 +167,7 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	if n := len(streamEvents(t, store, id)); n != 3 {
 		t.Errorf("got %d events, want 3", n)
 	}
-	if got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}); !got.Repeated || got.Versions()[id] != 3 {
+	if got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}); !got.Repeated || eventstoretest.Versions(got)[id] != 3 {
 		t.Errorf("got %+v, want a duplicate at version 3", got)
 	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/checks/eventstoretest"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -129,7 +130,7 @@ func TestAppendOnceSurvivesKilledBackends(t *testing.T) {
 		for sent := 1; ; sent++ {
 			o, err := victim.AppendOnce(context.Background(), c, eventstore.Outcome{Text: "ok"}, eventstore.To(id, eventstore.NoStream, newEvent("1"), newEvent("2")))
 			if err == nil {
-				if o.Repeated || o.Versions()[id] != 2 {
+				if o.Repeated || eventstoretest.Versions(o)[id] != 2 {
 					t.Fatalf("round %d: got %+v, want the call's own outcome at version 2", round, o)
 				}
 				if sent > 1 {
@@ -149,7 +150,7 @@ func TestAppendOnceSurvivesKilledBackends(t *testing.T) {
 			first = got
 			return err == nil && found
 		})
-		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.events WHERE stream_id = $1`, id.String()); n != 2 || !first.Repeated || first.Versions()[id] != 2 || first.Text != "ok" {
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.events WHERE stream_id = $1`, id.String()); n != 2 || !first.Repeated || eventstoretest.Versions(first)[id] != 2 || first.Text != "ok" {
 			t.Fatalf("round %d: got %d events and outcome %+v, want 2 and the first outcome", round, n, first)
 		}
 	}

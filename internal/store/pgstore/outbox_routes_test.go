@@ -88,7 +88,7 @@ func TestRoutesPublishAppendedEvents(t *testing.T) {
 				events[fmt.Sprintf("%s/%d", e.Stream, e.Version)] = e
 			}
 			for _, m := range got {
-				if !m.IsEvent() {
+				if m.Version == 0 {
 					checkMapped(t, m, events)
 				} else if diff := cmp.Diff(events[fmt.Sprintf("%s/%d", m.Stream, m.Version)], m.RecordedEvent, cmp.AllowUnexported(eventstore.Position{})); diff != "" {
 					t.Errorf("a message differs from its event:\n%s", diff)

@@ -68,7 +68,7 @@ func formatMessages(list []eventstore.OutboxMessage) []string {
 	texts := make([]string, len(list))
 	for i, m := range list {
 		place := m.PartitionKey
-		if m.IsEvent() {
+		if m.Version > 0 {
 			place = fmt.Sprintf("%s/%d", m.Stream, m.Version)
 		}
 		texts[i] = fmt.Sprintf("%s %s %s %s %q", m.Position, m.Topic, place, m.Type, m.Data)

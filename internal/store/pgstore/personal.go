@@ -31,7 +31,7 @@ func (s *Store) requestOf(ctx context.Context, claim eventstore.Claim) (personal
 }
 
 func hashedRequest(secret []byte, claim eventstore.Claim) personal.Request {
-	return personal.ParseRequest(claim.Request, personal.Encodings(claim.Payload), func(request []byte) []byte {
+	return personal.ParseRequest(claim.Request, claim.Payload, func(request []byte) []byte {
 		return keydetail.Hash(secret, claim.Scope, claim.Key, request)
 	})
 }

@@ -40,7 +40,7 @@ func TestSnapshots(t *testing.T) {
 	store := openStore(t, pool, pgstore.Config{})
 	snapshots := store.Snapshots()
 	id := newStream("s")
-	if snap, versions := loadSnapshot(t, snapshots, id, "f"); !snap.IsZero() || len(versions) != 0 {
+	if snap, versions := loadSnapshot(t, snapshots, id, "f"); snap.Version != 0 || len(versions) != 0 {
 		t.Errorf("absent stream: got %+v and versions %v, want neither", snap, versions)
 	}
 	mustAppend(t, store, eventstore.To(id, eventstore.NoStream, manyEvents(10)...))

@@ -77,7 +77,7 @@ func consumerStatus(c progress.Consumer, s progress.Segment, head int64) postgre
 		Consumer: c.Name, Kind: string(c.Kind), Version: c.Version, Segment: s.Number, State: c.State, Reason: c.ReasonOf(s), Since: c.Since,
 		Owner: s.Worker, NoWorkerSince: s.NoWorkerSince, Applied: eventstore.PositionAt(s.Checkpoint), Oldest: s.Oldest, Parked: s.Blocked.Total(),
 	}
-	if !status.Foreign() {
+	if !c.Kind.IsForeign() {
 		status.Positions = max(head-s.Checkpoint, 0)
 	}
 	return status

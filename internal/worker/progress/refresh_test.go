@@ -11,8 +11,10 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
@@ -87,7 +89,7 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 	livetest.Check(t, err)
 	runner, err := projector.NewRunner(s.pool, store.Log(), projection.Config{}, apptest.StatusView("first"))
 	livetest.Check(t, err)
-	projections, erasures := admin.New(s.pool, ""), erasure.New(s.pool, "")
+	projections, erasures := admin.New(s.pool, ""), erasing.New(s.pool, "")
 	livetest.Check(t, erasures.Start(ctx, erasure.Request{Stream: "order-1", Actor: "ann", Reason: "test"}))
 	behind := func(all []admin.Status, err error) (bool, error) {
 		return slices.ContainsFunc(all, func(s admin.Status) bool { return s.Applied < s.Head }), err
@@ -122,7 +124,7 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 			return behind(projections.Show(ctx, "second"))
 		}},
 		{"deletion", everyone, func(ctx context.Context) (bool, error) {
-			status, _, err := erasures.OldestDeletion(ctx)
+			status, _, err := inner.Of(erasures).OldestDeletion(ctx)
 			return strings.Contains(strings.Join(status.Pending, ""), "has yet to process"), err
 		}},
 		{"Outbox.Clean", everyone, func(ctx context.Context) (bool, error) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 )
@@ -53,7 +54,7 @@ func PersonalTypes(versions []flow.Parts) (names []string) {
 			if p.Events == nil { // a machine that decodes its events itself
 				break
 			}
-			if t, ok := p.Events.GoType(name); ok {
+			if t, ok := inner.Of(p.Events).GoType(name); ok {
 				check(t)
 			}
 		}

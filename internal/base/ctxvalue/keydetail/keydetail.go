@@ -8,8 +8,8 @@ import (
 	"crypto/sha256"
 	"slices"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/base/forms"
 )
 
 // Key describes the idempotency key of a Handle or Transact call.
@@ -23,7 +23,7 @@ type Key struct {
 
 // Func returns the bytes to append to the request of a key, or nil. If they contain the command, it also returns the
 // command's encodings.
-type Func func(Key) ([]byte, eventstore.Encodings)
+type Func func(Key) ([]byte, forms.Encodings)
 
 type contextKey struct{}
 

@@ -3,7 +3,7 @@ package keydetail
 import (
 	"bytes"
 
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/forms"
 )
 
 // Mask leaves parts of a command's payload out of the comparison that follows the reuse of its key. It is not stored
@@ -13,7 +13,7 @@ import (
 type Mask struct {
 	apply func(payload any) any
 	// compared describes the masked payload of the command whose data is prepared.
-	compared eventstore.Encodings
+	compared forms.Encodings
 	prepared []byte
 }
 
@@ -29,14 +29,14 @@ func SetMask(c Masked, apply func(payload any) any) { *c.keyMask() = Mask{apply:
 func MaskOf(c Masked) func(payload any) any { return c.keyMask().apply }
 
 // SetCompared records the encodings of the masked payload, for a queue, which cannot encode it. data is that of c.
-func SetCompared(c Masked, data []byte, compared eventstore.Encodings) {
+func SetCompared(c Masked, data []byte, compared forms.Encodings) {
 	c.keyMask().prepared, c.keyMask().compared = data, compared
 }
 
 // Compared returns the encodings that were passed to [SetCompared] for data, or else data alone.
-func Compared(c Masked, data []byte) eventstore.Encodings {
+func Compared(c Masked, data []byte) forms.Encodings {
 	if m := c.keyMask(); m.prepared != nil && bytes.Equal(m.prepared, data) {
 		return m.compared
 	}
-	return eventstore.Encodings{Data: data}
+	return forms.Encodings{Data: data}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/base/forms"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -39,7 +40,7 @@ func HasCallerKey(c bus.Command) bool { return KeyOf(c) != c.ID.String() }
 // RequestOf returns the request that identifies c under its key. As for a synchronous command, the expected version is
 // not part of it, so a retry may change that.
 func RequestOf(secret []byte, c bus.Command) personal.Request {
-	return personal.Request{Encodings: personal.Encodings(keydetail.Compared(&c, c.Data)), Hash: func(data []byte) []byte {
+	return personal.Request{Encodings: keydetail.Compared(&c, c.Data), Hash: func(data []byte) []byte {
 		h := hmac.New(sha256.New, secret)
 		parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
 		if c.To != "" { // otherwise the address is part of the data
@@ -62,7 +63,7 @@ func ProducedOutcome(tenant string, c bus.Command, stream string, secret, stored
 	for _, operation := range []string{"handle " + stream, "transact"} {
 		for _, detail := range [][]byte{nil, keydetail.Target(c.Target)} {
 			request := fmt.Appendf(nil, "%s\x00%s\x00%s%s", operation, c.Type, c.Data, detail)
-			if same, err := personal.ParseRequest(request, personal.Encodings{}, hash).Matches(stored); same || err != nil {
+			if same, err := personal.ParseRequest(request, forms.Encodings{}, hash).Matches(stored); same || err != nil {
 				return same, err
 			}
 		}

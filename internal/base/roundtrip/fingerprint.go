@@ -1,4 +1,4 @@
-package snapshot
+package roundtrip
 
 import (
 	"crypto/sha256"
@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
-
-	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // Fingerprint returns a hash, as 32 hexadecimal digits, of everything that determines a snapshot's encoding: the state
-// type, the codec's content type and [Policy.Revision]. A repository reads only snapshots with its own fingerprint.
+// type, the codec's content type and the policy's revision. A repository reads only snapshots with its own fingerprint.
 //
 // The hash covers the names, types and tags of the state's fields, recursively. A type that marshals itself, such as
 // time.Time, contributes only its name.
@@ -59,5 +57,5 @@ func writeShape(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) 
 
 // marshalsItself reports whether t has an encoding method. Changing the set of methods changes stored fingerprints.
 func marshalsItself(t reflect.Type) bool {
-	return t.Name() != "" && roundtrip.Has(t, roundtrip.WriteMsgpack|roundtrip.MarshalJSON)
+	return t.Name() != "" && Has(t, WriteMsgpack|MarshalJSON)
 }
