@@ -64,7 +64,7 @@
 //   - [App.Import]: storing the rows of a table, or other history, beside commands.
 //   - [App.Findings]: the checks that find risks of wrong or lost data.
 //
-// [App.Enqueue] queues queued commands, [App.Schedule] adds cron jobs, and [App.Inbox] consumes the events of other
+// [App.Enqueue] queues commands, [App.Schedule] adds cron jobs, and [App.Inbox] consumes the events of other
 // services. Only publishing and consuming need a broker.
 //
 // # Running a service
@@ -107,15 +107,15 @@
 //
 // # Packages
 //
-// Each package also works without App.
+// These packages declare what an application registers with an App, and the settings and results of its parts.
 //
 //   - [github.com/daybook-go/daybook/eventstore]: events, streams, catalogs and tokens.
-//   - [github.com/daybook-go/daybook/eventstore/postgres]: the event store.
+//   - [github.com/daybook-go/daybook/eventstore/postgres]: the event store's settings, status and migrations.
 //   - [github.com/daybook-go/daybook/eventstore/memory]: an in-memory store for tests.
 //   - [github.com/daybook-go/daybook/eventstore/privacy]: encrypted personal fields. Its subpackage erasure erases them.
 //   - [github.com/daybook-go/daybook/eventstore/protobuf]: Protocol Buffers messages as events.
 //   - [github.com/daybook-go/daybook/aggregate]: repositories, transactions and idempotency keys.
-//   - [github.com/daybook-go/daybook/aggregate/bus]: command routing and middleware.
+//   - [github.com/daybook-go/daybook/aggregate/bus]: send options, middleware and the errors of commands.
 //   - [github.com/daybook-go/daybook/aggregate/admission]: load shedding.
 //   - [github.com/daybook-go/daybook/aggregate/commandhttp]: commands over HTTP.
 //   - [github.com/daybook-go/daybook/snapshot]: snapshots of long streams.
@@ -125,7 +125,7 @@
 //   - [github.com/daybook-go/daybook/projection/window]: read models over event-time windows.
 //   - [github.com/daybook-go/daybook/outbox]: publishing to brokers, and subscriptions. Its subpackages jetstream,
 //     kafka, rabbitmq, redisstream and sqlqueue are the brokers.
-//   - [github.com/daybook-go/daybook/outbox/inbox]: idempotent consumers in other services.
+//   - [github.com/daybook-go/daybook/outbox/inbox]: consuming the events of other services.
 //   - [github.com/daybook-go/daybook/outbox/commands]: queued commands.
 //   - [github.com/daybook-go/daybook/outbox/deadletter]: inspecting, redriving and discarding dead letters.
 //   - [github.com/daybook-go/daybook/saga]: processes with compensation, and delayed commands.

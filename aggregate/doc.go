@@ -36,16 +36,17 @@
 // After a concurrent write, the command is decided again on the new state. A decision must therefore have no side
 // effects, and must not modify the state's maps or slices.
 //
-// # Use a repository without an App
+// # Use a repository directly
 //
-// A [Repository] needs only an event store. [Repository.Handle] executes a command on one aggregate.
+// [NewRepository] takes App.Store(), or the memory store in a test. [Repository.Handle] executes a command on one
+// aggregate.
 //
 //	accounts := aggregate.NewRepository(store, AccountType)
 //	result, err := accounts.Handle(ctx, "42", Withdraw{Cents: 40}.Decide)
 //
 // # Change several aggregates
 //
-// [Transact] stores the events of several aggregates atomically. With an App, call it from a handler that is
+// [Transact] stores the events of several aggregates atomically. Call it directly, or from a handler that is
 // registered with daybook.Handle.
 //
 //	receipt, err := aggregate.Transact(ctx, store, func(w *aggregate.Work) error {

@@ -71,8 +71,8 @@ func (k *commandKey) declaredError(outcome eventstore.Outcome) error {
 }
 
 // identifyRefusal completes the error of a duplicate whose code stands for no known error, or for several. The code may
-// come from bus.Refuse, or without an App from the type of a member. Only the command's function can tell, so it runs on
-// the states that the first call saw.
+// come from bus.Refuse, or from the type of a member that no App knows. Only the command's function can tell, so it runs
+// on the states that the first call saw.
 func (c *command) identifyRefusal(ctx context.Context, err error) error {
 	if c.key == nil || c.key.unidentified == nil {
 		return err

@@ -128,8 +128,8 @@ type preloadKey struct {
 }
 
 // Preload loads the aggregates that w is about to use through [Repository.In]. PostgreSQL reads up to 16 of them per
-// round trip. Long streams and logs of many table partitions take further round trips, and other stores read one
-// aggregate at a time.
+// round trip. Long streams and logs of many table partitions take further round trips, and the memory store reads
+// one aggregate at a time.
 //
 // An aggregate that is preloaded but not used causes no conflict. Invalid ids and aggregates that w has already read
 // are skipped. After an error, w cannot succeed.

@@ -16,7 +16,7 @@
 // [Claims] makes a value of an event unique across streams; see [UniqueKey]. [Tagged] lets a decision read events from
 // many streams.
 //
-// # Use with App
+// # Use events in an App
 //
 // Pass the catalog to your aggregates, projections and sagas. A [github.com/daybook-go/daybook.App] then appends and
 // reads the events for you. [WithMetadata] records the origin of a command in its events, and the [Token] in the reply
@@ -31,13 +31,11 @@
 //	reply, err := app.Send(ctx, "42", Deposit{Cents: 100})
 //	row, err := Balances.Get(ctx, pool, "42", projection.AtLeast(reply.Token))
 //
-// App.Store returns the App's store, for direct access as shown below.
+// # Use a store directly
 //
-// # Use without App
-//
-// Open a store with [github.com/daybook-go/daybook/eventstore/postgres], or with
-// [github.com/daybook-go/daybook/eventstore/memory] in tests. A stream holds the events of one entity. Each append
-// states the version at which it expects the stream, and fails with [ErrConflict] if another writer came first.
+// App.Store returns the App's store, and [github.com/daybook-go/daybook/eventstore/memory] has one for tests. A stream
+// holds the events of one entity. Each append states the version at which it expects the stream, and fails with
+// [ErrConflict] if another writer came first.
 //
 //	stream := eventstore.NewStreamID("account", "42")
 //	data, err := Events.Encode(Deposited{Cents: 100})

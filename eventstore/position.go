@@ -13,8 +13,8 @@ import (
 // form.
 type Position struct{ ordinal int64 }
 
-// PositionAt returns the position with the given ordinal. It is for store implementations, and for code that saves
-// positions in a numeric column. Domain code gets its positions from the store.
+// PositionAt returns the position with the given ordinal. It is for code that saves positions in a numeric column.
+// Domain code gets its positions from the store.
 func PositionAt(ordinal int64) Position { return Position{ordinal} }
 
 // Ordinal returns the store's internal number for p; see [PositionAt].

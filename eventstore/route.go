@@ -85,8 +85,7 @@ func (r Route) Accepts(stream StreamID, e EventData) bool {
 		(r.Where == nil || r.Where(stream, e))
 }
 
-// Message returns the message to publish for e: the result of [Route.Map], or e itself if Map is nil. It is for store
-// implementations.
+// Message returns the message to publish for e: the result of [Route.Map], or e itself if Map is nil.
 //
 // A mapped message is validated and gets defaults like an appended event. Its empty metadata fields are taken from e.
 // If it has no ID, it gets a version 5 UUID (RFC 9562) derived from the event's ID and the topic, so a retried append

@@ -24,8 +24,7 @@ type Token struct {
 	marks []Mark // sorted by partition
 }
 
-// Mark is the part of a token that concerns one partition. It is for store implementations and code that waits for
-// tokens.
+// Mark is the part of a token that concerns one partition. It is for code that waits for tokens.
 type Mark struct {
 	Partition int
 	Position  Position
@@ -33,8 +32,8 @@ type Mark struct {
 	Streams []uint32
 }
 
-// MakeToken returns a token with the given epoch and marks, merging marks of the same partition. It is for store
-// implementations.
+// MakeToken returns a token with the given epoch and marks, merging marks of the same partition. Stores make the tokens
+// of appends, so an application needs it only in tests.
 func MakeToken(epoch uuid.UUID, marks ...Mark) Token {
 	t := Token{epoch: epoch}
 	for _, m := range marks {

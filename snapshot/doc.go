@@ -1,7 +1,7 @@
 // Package snapshot defines when an aggregate's state is saved, and the interface of the stores that hold it. With a
 // snapshot, a load reads only the newest events of a long stream.
 //
-// # With App
+// # Take snapshots
 //
 // Pass a [Policy] when you register the aggregate:
 //
@@ -17,15 +17,14 @@
 // Changing the fields of the state or of an event invalidates existing snapshots. An App notices a change to the logic
 // of Evolve too, unless you set [Policy.Revision].
 //
-// # Without App
+// # Test on the memory store
 //
-// Give the repository a [Store] that belongs to its event store:
+// Give a repository that no App has registered the [Store] that belongs to its event store:
 //
 //	accounts := aggregate.NewRepository(store, AccountType,
 //		aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(100)))
 //
-// Call accounts.Snapshots().Drain before the program exits, to save the snapshots that are still queued. Raise
-// [Policy.Revision] when Evolve changes.
+// Call accounts.Snapshots().Drain to save the snapshots that are still queued.
 //
 // # Guarantees
 //

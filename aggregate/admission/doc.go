@@ -1,6 +1,6 @@
 // Package admission sheds load, so that an overloaded server keeps answering in time.
 //
-// # Use with App
+// # Protect commands
 //
 // Add a gate to the App's command bus. Its zero [Config] suits most services.
 //
@@ -24,7 +24,7 @@
 // time out after a second. Over one minute, an unbounded queue serves about 7% of them in time. A queue of 20 serves
 // about 83%, each within 0.21 s.
 //
-// # Use without App
+// # Protect other work
 //
 // A gate can protect any code. Call [Gate.Admit] before the work and [Pass.Done] after it.
 //

@@ -151,8 +151,8 @@ func IfVersion(expected eventstore.ExpectedVersion) SendOption {
 	return func(c *Command) { c.Expected = &expected }
 }
 
-// WithDeadline sets the time at which the command expires if it has not started; see [Command.Deadline]. An earlier
-// deadline of the context takes precedence, except under [Config.RetryableTimeouts].
+// WithDeadline sets the time at which the command expires if it has not started; see [Command.Deadline]. [Bus.Prepare]
+// uses the deadline of its context if that is earlier.
 func WithDeadline(t time.Time) SendOption { return func(c *Command) { c.Deadline = t } }
 
 // WithClass sets the command's priority under overload; see [Admit].

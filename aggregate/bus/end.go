@@ -21,8 +21,8 @@ import (
 //   - nil: the command already had another outcome.
 //   - Any other error: End failed.
 //
-// The outcome is final if Reply.Settled is set. If the bus has no [Idempotent] middleware, or the type is declared
-// [WithoutKey], End stores nothing and returns ErrExpired without Settled.
+// The outcome is final if Reply.Settled is set. If the type is declared [WithoutKey], End stores nothing and returns
+// ErrExpired without Settled.
 //
 // The command passes through the middleware with an expired deadline. Its Payload is nil if it cannot be decoded.
 // [Authorize], [Validate] and [Admit] let it through, but custom middleware may reject it. End is safe to call while

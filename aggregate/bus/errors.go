@@ -134,7 +134,7 @@ func (e *ExpiredError) Is(target error) bool { return target == ErrExpired }
 // PanicError reports a panic in a handler, a middleware or a method of a payload. The bus remains usable. The command's
 // idempotency key stays unused, unless an outcome was stored before the panic.
 //
-// The stack trace goes only to [Config.Logger]. The panic value may contain payload data, so the error's text omits it.
+// The stack trace goes only to the App's logger. The panic value may contain payload data, so the error's text omits it.
 // The log has only the value's type, and the text of a [runtime.Error].
 type PanicError struct {
 	// Type and ID identify the command.

@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 )
 
-// HandleTransaction is daybook.Transaction for a bus without an App. store must be that of the repositories. It panics in
-// the same cases as [Handle], and if R cannot be stored.
+// HandleTransaction registers on App.Bus what daybook.Transaction does. store must be that of the repositories. It panics
+// in the same cases as [Handle], and if R cannot be stored.
 func HandleTransaction[C, R any](b *Bus, t CommandType[C], store aggregate.Store,
 	decide func(context.Context, *aggregate.Work, C) (R, error), opts ...aggregate.HandleOption) {
 	r := registrationOf(&t)

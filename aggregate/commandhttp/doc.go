@@ -1,7 +1,7 @@
 // Package commandhttp serves commands and queries as a JSON API, using only net/http. It handles idempotency keys,
 // optimistic concurrency, queued commands, read-your-writes and load shedding through HTTP headers.
 //
-// # Use with App
+// # Add routes
 //
 // Create an [API] on the App's bus. Then add a route for each command with [Command], and for each read with [Query].
 //
@@ -27,11 +27,6 @@
 // # Use with another router
 //
 // [API.Middleware] gives the same keys and tokens to the handlers of any router, and [API.Problem] maps their errors.
-//
-// # Use without App
-//
-// Any [bus.Bus] works. Give it the [bus.Idempotent] middleware, or idempotency keys have no effect. The second package
-// example shows a complete program.
 //
 // # Headers
 //

@@ -20,7 +20,7 @@ import (
 // KeysetEnv is the environment variable that holds the path of the default [LocalKeyset].
 const KeysetEnv = "DAYBOOK_KEYSET_FILE"
 
-// Config configures [Open].
+// Config configures the keys of personal fields. Set it as Config.Privacy of package daybook, or pass it to [Open].
 type Config struct {
 	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
@@ -38,9 +38,11 @@ type Keys struct {
 	close func()
 }
 
-// Open makes the keys of a migrated store available to every store, catalog, queue and worker of that database in this
-// process, until [Keys.Close]. It opens up to two connections with the settings of pool, so a key can be loaded while
-// all connections of pool are in transactions.
+// Open returns the keys of a migrated store, for a program that calls [Keys.Rotate]. An App opens its keys itself.
+//
+// The keys serve every store, catalog, queue and worker of that database in this process, until [Keys.Close]. Open takes
+// up to two connections with the settings of pool, so a key can be loaded while all connections of pool are in
+// transactions.
 func Open(ctx context.Context, pool *pgxpool.Pool, cfg Config) (_ *Keys, err error) {
 	if path := os.Getenv(KeysetEnv); cfg.KMS == nil && path != "" {
 		cfg.KMS = LocalKeyset(path)

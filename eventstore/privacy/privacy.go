@@ -15,8 +15,7 @@
 //	app := daybook.New(pool, daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset("keyset.json")}})
 //	status, err := app.Forget(ctx, "42", "support", "ticket 7")
 //
-// Without an App, call [Open]. The in-memory store and the test kits need no keys. Other stores reject personal values
-// that they cannot encrypt.
+// The in-memory store and the test kits need no keys.
 //
 // # Tags
 //
@@ -27,8 +26,7 @@
 //	erased                  an optional bool that decoding sets once the subject is forgotten; also takes subject=Field
 //	public                  is not personal, although it looks like a copy of a personal field
 //
-// An App rejects any other value of the privacy tag. Without an App, other values are rejected only in a type that has
-// a subject, personal or erased tag. Elsewhere they are assumed to belong to another library.
+// An App rejects any other value of the privacy tag.
 //
 // A subject is a string, an integer or a value with MarshalText, and must not be zero. It is never encrypted or erased,
 // so use an opaque ID that is unique in the whole store. Stream IDs, keys and metadata are not encrypted either.

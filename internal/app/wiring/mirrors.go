@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/projector"
 )
 
-// CheckMirrors returns the mistakes of mirrors that a projection.Runner cannot see.
+// CheckMirrors returns the mistakes of mirrors that the runner of projections cannot see.
 func (w *Program) CheckMirrors(onShard bool) error {
 	var errs []error
 	views := map[string]string{} // by the name of a mirror

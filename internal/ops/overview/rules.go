@@ -61,7 +61,7 @@ func (r *Reading) checkStore() {
 	}
 	if o := r.Outbox; r.noRelay && o.Age >= lagLimit {
 		r.report(Problem{Age: o.Age}, Warning, OutboxStale, fmt.Sprintf("The outbox holds %s, but no relay has ever run.", o.describe("message")),
-			"Start a process that has a broker and the Messaging role, or run outbox.Relay.")
+			"Start a process that has a broker and the Messaging role.")
 	}
 	if e := r.Erasures; e.Count > 0 {
 		about := Problem{Age: e.Age}

@@ -14,7 +14,7 @@ import (
 // Package privacy exports and documents these errors.
 var (
 	ErrUnavailable = errors.New("privacy: keys are unavailable")
-	ErrNoKeys      = fmt.Errorf("%w: this process has not opened them: set daybook.Config.Privacy, or call privacy.Open", ErrUnavailable)
+	ErrNoKeys      = fmt.Errorf("%w: this process has not opened them: set daybook.Config.Privacy", ErrUnavailable)
 	ErrTampered    = errors.New("privacy: encrypted data is damaged or was moved")
 	ErrForgotten   = errors.New("privacy: the subject was forgotten")
 )
