@@ -207,8 +207,9 @@ func TestExpiryInInnerMiddlewareIsStored(t *testing.T) {
 	}
 }
 
-// Send takes its deadline from the context. The expiry must be stored although that context has ended.
-func TestContextDeadlineExpiresCommand(t *testing.T) {
+// The deadline of the sender's context leaves the key unused. The command's own deadline stores an expiry, although that
+// context has ended.
+func TestOnlyTheCommandsDeadlineExpiresIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, buses.Config{}, func(s *store) []bus.Middleware {
 			return append([]bus.Middleware{func(next bus.Handler) bus.Handler {
@@ -221,6 +222,13 @@ func TestContextDeadlineExpiresCommand(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := f.Send(ctx, anything{}, bus.WithKey("k"), bus.InScope("s"))
+		wantError(t, err, context.DeadlineExceeded)
+		wantNoKey(t, f.store, "s", "k")
+
+		deadline := time.Now().Add(time.Second)
+		ctx, cancel = context.WithDeadline(t.Context(), deadline)
+		defer cancel()
+		_, err = f.Send(ctx, anything{}, bus.WithKey("k"), bus.InScope("s"), bus.WithDeadline(deadline))
 		wantError(t, err, bus.ErrExpired)
 		outcome, found, err := f.store.FirstOutcome(t.Context(), eventstore.Claim{Scope: "s", Key: "k", Request: []byte("x")})
 		if !errors.Is(err, eventstore.ErrReusedKey) {

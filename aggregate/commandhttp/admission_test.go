@@ -231,6 +231,7 @@ func TestCallerIsPropagated(t *testing.T) {
 	var seen commandhttp.Caller
 	var metadata eventstore.Metadata
 	var command bus.Command
+	var hasTimeout bool
 	commandhttp.Command(f.api, "POST /whoami", commandhttp.Endpoint[scripted]{
 		NoBody: true, Class: admission.Critical,
 		Fill: func(r *http.Request, _ *scripted) error { seen = commandhttp.CallerFrom(r.Context()); return nil },
@@ -238,6 +239,7 @@ func TestCallerIsPropagated(t *testing.T) {
 	f.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		metadata = eventstore.MetadataFrom(ctx)
 		command, _ = bus.CommandFrom(ctx)
+		_, hasTimeout = ctx.Deadline()
 		return bus.Reply{}, nil
 	}
 	for _, c := range []struct{ actor, scope string }{
@@ -246,7 +248,7 @@ func TestCallerIsPropagated(t *testing.T) {
 		f.send(t, http.MethodPost, "/whoami", "", "Idempotency-Key: k", "X-Tenant: north", "X-Actor: "+c.actor, "X-Class: bulk").
 			expect(t, http.StatusNoContent, nil)
 		if seen.Actor != c.actor || metadata.Tenant != "north" || metadata.Actor != c.actor || !strings.HasPrefix(command.Scope, c.scope) ||
-			len(command.Scope) > 200 || command.Key != "k" || command.Class != admission.Bulk || command.Deadline.IsZero() {
+			len(command.Scope) > 200 || command.Key != "k" || command.Class != admission.Bulk || !command.Deadline.IsZero() || !hasTimeout {
 			t.Errorf("got caller %+v, metadata %+v and command %+v, want the values of the request's headers", seen, metadata, command)
 		}
 	}
