@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/checks/catchup"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/development"
@@ -23,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -160,9 +162,9 @@ func TestProjectionOfATopicResumesFromItsCheckpoint(t *testing.T) {
 	topic, err := delivery.NewSubscription(store.Outbox(), broker, delivery.SubscriptionConfig{SubscriptionConfig: subscription})
 	livetest.Check(t, err)
 	livetest.Check(t, projector.Install(t.Context(), pool, counter))
-	runner, err := projector.NewRunner(pool, topic, projection.Config{}, counter)
+	runner, err := projector.NewRunner(pool, consumer.UpTo(topic, catchup.End(token)), projection.Config{}, counter)
 	livetest.Check(t, err)
-	livetest.Check(t, runner.CatchUp(t.Context(), token))
+	livetest.Check(t, catchup.To(t.Context(), pool, runner.Run, projection.NewWaiter(pool, projection.WaiterConfig{}), token, []projection.Named{counter}))
 	apptest.PlaceOrder(t, api, "2")
 
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {

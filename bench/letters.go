@@ -35,7 +35,8 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 		return nil, fmt.Errorf("park partition keys: %w", err)
 	}
 	runners, spans := make([]projector.Runner, 2), make([]*span, 2)
-	for i, view := range []projection.Definition{without, with} {
+	views := []projection.Definition{without, with}
+	for i, view := range views {
 		spans[i] = &span{}
 		cfg := projection.Config{MaxParked: parkedKeys + 1, Observer: spans[i]}
 		if runners[i], err = projector.NewRunner(e.pool, store.Log(), cfg, view); err != nil {
@@ -54,7 +55,7 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 				}
 			}
 			for _, i := range []int{leader, 1 - leader} {
-				if err := runners[i].CatchUp(ctx, token); err != nil {
+				if err := catchUp(ctx, e, runners[i], token, views[i]); err != nil {
 					return nil, err
 				}
 				took[i] += spans[i].took()

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/checks/catchup"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
@@ -139,9 +140,15 @@ func (r rebuilds) handler(name string, keys int) projection.Definition {
 	}
 }
 
+// catchUp runs runner until p has applied token.
+func catchUp(ctx context.Context, e *env, runner projector.Runner, token eventstore.Token, p projection.Named) error {
+	return catchup.To(ctx, e.pool, runner.Run, projection.NewWaiter(e.pool, projection.WaiterConfig{}), token, []projection.Named{p})
+}
+
 // timeBuild installs p, replays the first events of the log and switches to it.
 func timeBuild(ctx context.Context, e *env, store *pgstore.Store, p projection.Definition, events int) (time.Duration, error) {
-	runner, err := projector.NewRunner(e.pool, store.Log(), projection.Config{}, p)
+	end := eventstore.MakeToken(store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(events))})
+	runner, err := projector.NewRunner(e.pool, catchup.Prefix(store.Log(), end), projection.Config{}, p)
 	if err != nil {
 		return 0, err
 	}
@@ -149,7 +156,7 @@ func timeBuild(ctx context.Context, e *env, store *pgstore.Store, p projection.D
 	if err := projector.Install(ctx, e.pool, p); err != nil {
 		return 0, err
 	}
-	if err := runner.CatchUp(ctx, eventstore.MakeToken(store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(events))})); err != nil {
+	if err := catchUp(ctx, e, runner, end, p); err != nil {
 		return 0, err
 	}
 	return time.Since(start), nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/checks/catchup"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection"
@@ -109,12 +110,12 @@ func buildView[S any](
 	if err := projector.Install(ctx, e.pool, view); err != nil {
 		return 0, err
 	}
-	runner, err := projector.NewRunner(e.pool, store.Log(), projection.Config{}, view)
+	runner, err := projector.NewRunner(e.pool, catchup.Prefix(store.Log(), end), projection.Config{}, view)
 	if err != nil {
 		return 0, err
 	}
 	start := time.Now()
-	if err := runner.CatchUp(ctx, end); err != nil {
+	if err := catchUp(ctx, e, runner, end, view); err != nil {
 		return 0, err
 	}
 	took, got := time.Since(start), 0

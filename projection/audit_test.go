@@ -60,7 +60,7 @@ func TestAuditFindsWrongRows(t *testing.T) {
 	}
 	w.install(views...)
 	wantAudit(t, "before the first build", w.auditor(views[0], 0), "")
-	livetest.Check(t, w.runner(Config{}, views...).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, views...).catchUp(t.Context(), token))
 	w.append("a", added{5})
 	w.append("c", added{6})
 	for name, key := range keys {
@@ -86,7 +86,7 @@ func TestAuditFindingClearsAfterRepairOrRebuild(t *testing.T) {
 	old, v := scaledSums("sums", ByStream, 1), scaledSums("sums", ByStream, 2)
 	w := newFixture(t, old)
 	w.append("a", added{1})
-	livetest.Check(t, w.runner(Config{}, old).CatchUp(t.Context(), w.append("b", added{2})))
+	livetest.Check(t, w.runner(Config{}, old).catchUp(t.Context(), w.append("b", added{2})))
 	w.start(w.runner(Config{}, v))
 	audit, ops := w.auditor(v, 0), admin.New(w.pool, "").As("test", "test")
 	wantAudit(t, "at first", audit, "2 of 2")
@@ -109,7 +109,7 @@ func TestAuditReadsOnlyTheStreamsOfItsSample(t *testing.T) {
 	for range 11 { // too long for the sample
 		token = w.append("long", firstNumbers(1000)...)
 	}
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), token))
 	wantAudit(t, "with the same fold", w.auditor(v, 0), "")
 	wantAudit(t, "in one run of 100 events", w.auditor(scaledSums("sums", ByStream, 2), 100), "99 of 99")
 }
@@ -146,8 +146,8 @@ func TestByStreamMergesCategoriesOnlyIfDeclared(t *testing.T) {
 	w.append("1", added{5})
 	result, err := w.store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, encode(t, added{30}, added{40})...))
 	livetest.Check(t, err)
-	livetest.Check(t, w.runner(Config{}, merged, apart).CatchUp(t.Context(), result.Token))
-	if err := w.runner(Config{Attempts: 1}, held).CatchUp(t.Context(), result.Token); err == nil {
+	livetest.Check(t, w.runner(Config{}, merged, apart).catchUp(t.Context(), result.Token))
+	if err := w.runner(Config{Attempts: 1}, held).catchUp(t.Context(), result.Token); err == nil {
 		t.Error("the view that declares nothing has applied the invoice")
 	}
 	if got := fmt.Sprint(rowsOf(w, held), rowsOf(w, merged), rowsOf(w, apart)); got != "map[1:5] map[1:75] map[invoice-1:70 test-1:5]" {

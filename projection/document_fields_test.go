@@ -27,7 +27,7 @@ func TestChangedDocumentFields(t *testing.T) {
 	w.install(fewer)
 	wantRebuilding(t, w.pool, fewer)
 
-	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), w.append("a", added{1})))
 	wantRow(t, w.pool, fewer, inDocument[sumOnly]{sumOnly{1}})
 	if err := Check(t.Context(), w.pool, documentView(1, renamed{})); !strings.Contains(mustBe[*ShapeError](t, err).Have, "doc.sum") {
 		t.Error(err)

@@ -116,7 +116,7 @@ func TestFindSortsByGoValues(t *testing.T) {
 			func(_ ascending, e Event[added]) ascending { return ascendingAt(e.Payload.N) })},
 	}
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{10}, added{1000}, added{-2}, added{100}, added{9}, added{-11})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{10}, added{1000}, added{-2}, added{100}, added{9}, added{-11})))
 	find := func(q Query) (keys []invoiceNumber) {
 		t.Helper()
 		for q.Limit = 2; len(keys) < 10; {
@@ -206,7 +206,7 @@ func TestOrderIndexesNeverBlockWritesOrInstall(t *testing.T) {
 	v := View[quantity, quantity]{Name: "stock", Version: 1, Events: testEvents, Indexes: [][]string{{"value"}}, Folds: []Fold[quantity, quantity]{On(
 		func(e Event[added]) quantity { return quantity(e.Payload.N) }, func(_ quantity, e Event[added]) quantity { return quantity(e.Payload.N) })}}
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{779}, added{10}, added{777}, added{9}, added{778}, added{-1}, added{0}, added{-2})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{779}, added{10}, added{777}, added{9}, added{778}, added{-1}, added{0}, added{-2})))
 	var keys []quantity
 	for q := (Query{Limit: 1}); len(keys) == 0 || q.After != ""; {
 		page, err := v.Find(t.Context(), w.pool, q)

@@ -135,7 +135,7 @@ func TestFindMatchesAModel(t *testing.T) {
 	v := View[permitKey, permit]{Name: "permits", Version: 1, Events: testEvents, Folds: []Fold[permitKey, permit]{On(
 		func(e Event[added]) permitKey { return rows[e.Payload.N].Key }, func(_ permit, e Event[added]) permit { return rows[e.Payload.N].State })}}
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", firstNumbers(int64(len(rows)))...)))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", firstNumbers(int64(len(rows)))...)))
 
 	columns := []modelColumn{
 		newModelColumn("town", strings.Compare, texts, func(r permitRow) (string, bool) { return r.Key.Town, true }),

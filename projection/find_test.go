@@ -57,7 +57,7 @@ func TestFindPagesMatchSQL(t *testing.T) {
 	t.Parallel()
 	v := variedRows("varied")
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", firstNumbers(14)...)))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", firstNumbers(14)...)))
 	cfg := w.pool.Config()
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 	simple := livetest.Connect(t, cfg)

@@ -37,7 +37,7 @@ func TestFindConvertsNumbersAndNullableValues(t *testing.T) {
 	})
 	w := newFixture(t, v)
 	w.append("a", added{2})
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("b", added{3})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("b", added{3})))
 	for _, where := range []map[string]any{
 		{"price": -2}, {"tax": decimaltest.New(2, -1)}, {"tax": 0.2}, {"tax": float32(0.2)}, {"owner": uuid.UUID{2}}, {"stock": 2},
 	} {

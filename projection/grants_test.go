@@ -115,7 +115,7 @@ func TestReadErrorsNameTheGrantsOrStoreSchema(t *testing.T) {
 	want(err, "StoreSchema")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	livetest.Check(t, w.runner(Config{}, counts("explained")).CatchUp(ctx, token))
+	livetest.Check(t, w.runner(Config{}, counts("explained")).catchUp(ctx, token))
 	for _, err := range v.Watch(ctx, w.pool, "s") {
 		if err != nil {
 			want(err, "StoreSchema")

@@ -42,7 +42,7 @@ func TestQueueKeepsOrderAndFollowsSavepoints(t *testing.T) {
 		return errors.Join(committed, copied, read)
 	})}
 	w := newFixture(t, p)
-	livetest.Check(t, w.runner(Config{Attempts: 1}, p).CatchUp(t.Context(), w.append("a", added{})))
+	livetest.Check(t, w.runner(Config{Attempts: 1}, p).catchUp(t.Context(), w.append("a", added{})))
 	got := livetest.QueryColumn[int](t, w.pool, "SELECT cents FROM readmodels.revenue ORDER BY n")
 	if len(got) != 1500 || got[0] != 1 || !slices.IsSorted(got) {
 		t.Errorf("got %v, want 1 to 1500", got)

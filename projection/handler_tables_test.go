@@ -202,7 +202,7 @@ func TestHandlerTablesAreGrantedToWorkers(t *testing.T) {
 	worker := openFixture(t, livetest.RuntimeRole(t, w.pool, "daybook"))
 	p := revenueBy(1, "CREATE TABLE revenue (id text PRIMARY KEY, cents bigint, n serial)", addRevenue, "revenue")
 	w.install(p)
-	livetest.Check(t, worker.runner(Config{}, p).CatchUp(t.Context(), w.append("a", added{7})))
+	livetest.Check(t, worker.runner(Config{}, p).catchUp(t.Context(), w.append("a", added{7})))
 	w.wantRevenue("readmodels.revenue", 7)
 }
 

@@ -210,7 +210,7 @@ func TestDefinitionsAreChecked(t *testing.T) {
 		}
 	}
 	_, err := NewRunner(nil, nil, Config{Lease: 1, BatchSize: -1, Attempts: -1}, ok)
-	for _, want := range []string{"pool is nil", "source is nil", "Config.Lease", "Config.BatchSize", "Config.Attempts"} {
+	for _, want := range []string{"Config.Lease", "Config.BatchSize", "Config.Attempts"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error lacks %q: %v", want, err)
 		}

@@ -202,7 +202,7 @@ func TestHandlersRunInOrder(t *testing.T) {
 	}
 }
 
-// CatchUp and older releases leave checkpoints in the middle of an append, and the filter may skip some of the append's events.
+// Older releases leave checkpoints in the middle of an append, and the filter may skip some of the append's events.
 func TestRestartInTheMiddleOfAnAppend(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -212,7 +212,7 @@ func TestRestartInTheMiddleOfAnAppend(t *testing.T) {
 	last := token.Marks()[0]
 	for round := 1; round <= 2; round++ {
 		inside := eventstore.Mark{Partition: last.Partition, Position: eventstore.PositionAt(last.Position.Ordinal() - int64(6-2*round))}
-		if err := w.runner(Config{BatchSize: 1}, p).CatchUp(t.Context(), eventstore.MakeToken(token.Epoch(), inside)); err != nil {
+		if err := w.runner(Config{BatchSize: 1}, p).catchUp(t.Context(), eventstore.MakeToken(token.Epoch(), inside)); err != nil {
 			t.Fatal(err)
 		}
 		if got := loggedValues(w, "middle"); len(got) != round {

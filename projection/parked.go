@@ -107,8 +107,7 @@ func blocksMark(m eventstore.Mark, key string, first int64, keyed bool) bool {
 }
 
 // checkBlockedKeys looks for blocked keys that keep a projection from reaching the token. If a key is only applying its
-// queued events, the projection is returned as lagging. Any other blocked key yields a [*ParkedError]. With
-// q.awaitRetries, a key that waits for a retry counts as lagging too.
+// queued events, the projection is returned as lagging. Any other blocked key yields a [*ParkedError].
 func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consumer.Ref) (*laggard, error) {
 	marks := make(map[int]eventstore.Mark, len(q.partitions))
 	var hashed []int32 // hashed[i] and hashes[i] are the partition and the hash of one stream in the token
@@ -159,7 +158,7 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 	var found *ParkedError
 	for _, k := range relevant {
 		switch {
-		case k.State == string(parking.Draining), k.State == SequenceRetrying && q.awaitRetries:
+		case k.State == string(parking.Draining):
 			draining = farther(draining, &laggard{name: ref.Name, version: ref.Version, have: k.Position.Ordinal() - 1})
 		case found == nil || found.State == SequenceRetrying && k.State == SequenceParked || found.Sequence == k.Sequence && !k.WaitsAt.IsZero():
 			found = k.ParkedError

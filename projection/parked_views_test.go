@@ -270,7 +270,7 @@ func TestCatchUpWaitsForRetries(t *testing.T) {
 	catchUp := func(token eventstore.Token) error {
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
-		return r.CatchUp(ctx, token)
+		return r.catchUp(ctx, token)
 	}
 	if err := catchUp(unlucky); err != nil {
 		t.Fatal(err)

@@ -56,9 +56,9 @@ func TestReadAvoidsAVersionThatIsEmptiedMeanwhile(t *testing.T) {
 	}
 	w := newFixture(t, v1)
 	token := w.append("a", added{1}, added{2})
-	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), token))
 	w.install(v2)
-	livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v2).catchUp(t.Context(), token))
 	for name, read := range reads {
 		for _, replay := range []string{"", "INSERT INTO readmodels.read_v1 VALUES ('a', 100)"} {
 			for _, opts := range [][]ReadOption{nil, {AtLeast(token)}} {
@@ -82,10 +82,10 @@ func TestReadAvoidsAnActiveVersionThatIsEmptiedMeanwhile(t *testing.T) {
 	for _, withToken := range []bool{false, true} {
 		w := newFixture(t, v1)
 		token := w.append("a", added{1}, added{2})
-		livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+		livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), token))
 		db := beforeTableRead{w.pool, `"read_v1"`, sync.OnceFunc(func() {
 			w.install(v2)
-			livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
+			livetest.Check(t, w.runner(Config{}, v2).catchUp(t.Context(), token))
 			emptyFirstVersion(w, "")
 		})}
 		var rows []Row[string, sumOnly]
@@ -126,10 +126,10 @@ func TestReadAvoidsAVersionThatIsEmptiedWithinItsRoundTrip(t *testing.T) {
 	for _, replay := range []string{"", "INSERT INTO readmodels.read_v1 VALUES ('a', 100)"} {
 		w := newFixture(t, v1)
 		token := w.append("a", added{1}, added{2})
-		livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+		livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), token))
 		db := withinBatch{w.pool, sync.OnceFunc(func() {
 			w.install(v2)
-			livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
+			livetest.Check(t, w.runner(Config{}, v2).catchUp(t.Context(), token))
 			emptyFirstVersion(w, replay)
 		})}
 		if got, err := v1.Get(t.Context(), db, "a"); err != nil || got != (sumOnly{200}) {

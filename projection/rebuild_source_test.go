@@ -71,10 +71,10 @@ func TestBrokerSourceWithACleanedTopicKeepsTheActiveVersion(t *testing.T) {
 	f := newTopicFixture(t, v1).traffic()
 	f.append(10)
 	source := f.subscription(f.channel, delivery.SubscriptionConfig{})
-	livetest.Check(t, f.runnerOn(source, Config{}, v1).CatchUp(t.Context(), f.token))
+	livetest.Check(t, f.runnerOn(source, Config{}, v1).catchUp(t.Context(), f.token))
 	f.exec("INSERT INTO daybook.outbox_topics (topic, cleaned) VALUES ($1, $2) ON CONFLICT (topic) DO UPDATE SET cleaned = $2", topicAll, f.head())
 	f.install(v2)
-	stopped := mustBe[*StoppedError](t, f.runnerOn(source, Config{}, v2).CatchUp(t.Context(), f.token))
+	stopped := mustBe[*StoppedError](t, f.runnerOn(source, Config{}, v2).catchUp(t.Context(), f.token))
 	if !strings.Contains(stopped.Reason, "CatchUp") || f.storedBuild(v1).Role != versions.Active {
 		t.Errorf("version 1 is %s and the error is %v; want it active and a reason that names CatchUp", f.storedBuild(v1).Role, stopped)
 	}
@@ -103,7 +103,7 @@ func TestBrokerSourceAtHeadLeavesNoGapInARebuild(t *testing.T) {
 	w := newTopicFixture(t, view, replayLog(1))
 	source := w.subscription(w.channel, delivery.SubscriptionConfig{StartAt: outbox.AtHead})
 	for _, n := range []int64{1, 10} { // the first is before the start
-		livetest.Check(t, w.runnerOn(source, Config{}, view, replayLog(1)).CatchUp(t.Context(), w.append("a", added{n})))
+		livetest.Check(t, w.runnerOn(source, Config{}, view, replayLog(1)).catchUp(t.Context(), w.append("a", added{n})))
 	}
 	token := w.append("a", added{100})
 	w.install(replayLog(2))
@@ -124,14 +124,14 @@ func TestSegmentedPredecessorEndsReplayPerPartition(t *testing.T) {
 	v1.Segments, v2.Segments = 6, 2
 	f := newTopicFixture(t, v1).traffic()
 	f.append(20)
-	livetest.Check(t, f.runner(Config{}, v1).CatchUp(t.Context(), f.token))
+	livetest.Check(t, f.runner(Config{}, v1).catchUp(t.Context(), f.token))
 	f.append(40)
 	f.exec("UPDATE daybook.segments SET owner = 'slow', expires_at = now() + interval '1 hour' WHERE segment % 2 = 0")
 	stop := f.start(f.runner(Config{}, v1))
 	livetest.Until(t, f.pool, "half of the segments advance", "SELECT min(floor) >= $1 FROM daybook.segments WHERE segment % 2 = 1", f.head())
 	stop()
 	f.install(v2)
-	livetest.Check(t, f.runner(Config{BatchSize: 7}, v2).CatchUp(t.Context(), f.token))
+	livetest.Check(t, f.runner(Config{BatchSize: 7}, v2).catchUp(t.Context(), f.token))
 	want := queryValue[[]int64](f.fixture, "SELECT array_agg(n ORDER BY n) FROM replay_log_v1.replay_log")
 	got := queryValue[[]int64](f.fixture, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE replayed")
 	if all := queryValue[int](f.fixture, "SELECT count(*) FROM readmodels.replay_log"); all != 60 || !slices.Equal(got, want) || len(want) <= 20 || len(want) == 60 {
@@ -152,7 +152,7 @@ func TestCatchUpMakesANewVersionReadable(t *testing.T) {
 	}{{first, 1, 1}, {second, 11, 11}, {first, 1, 11}} { // the last is behind the active version
 		view.Version = i + 1
 		w.install(view)
-		livetest.Check(t, w.runner(Config{}, view).CatchUp(t.Context(), step.to))
+		livetest.Check(t, w.runner(Config{}, view).catchUp(t.Context(), step.to))
 		if own, sql := rowsOf(w, view)["a"].Sum, queryValue[int64](w, "SELECT sum FROM readmodels.stepwise"); own != step.own || sql != step.sql {
 			t.Errorf("version %d reads %d and SQL %d, want %d and %d", view.Version, own, sql, step.own, step.sql)
 		}
@@ -209,7 +209,7 @@ func TestFailedBulkFoldIsRetriedInBatches(t *testing.T) {
 	})
 	f.install(view)
 	// With one attempt the build would stop, unless the failure happens during a bulk fold.
-	livetest.Check(t, f.runner(Config{BatchSize: 5, OnFailure: Stop, Attempts: 1}, view).CatchUp(t.Context(), f.token))
+	livetest.Check(t, f.runner(Config{BatchSize: 5, OnFailure: Stop, Attempts: 1}, view).catchUp(t.Context(), f.token))
 	f.checkRows(view)
 }
 
@@ -221,7 +221,7 @@ func TestSuccessorAppliesParkedEventsLive(t *testing.T) {
 	w := newFixture(t, v1)
 	w.exec("ALTER TABLE replay_log_v1.replay_log ADD CONSTRAINT fails CHECK (n <> 2)")
 	w.append("a", added{1}, added{2}, added{3})
-	livetest.Check(t, w.runner(Config{Attempts: 1}, v1).CatchUp(t.Context(), w.append("b", added{4})))
+	livetest.Check(t, w.runner(Config{Attempts: 1}, v1).catchUp(t.Context(), w.append("b", added{4})))
 	w.exec("ALTER TABLE replay_log_v1.replay_log DROP CONSTRAINT fails") // the switch would copy the constraint to version 2
 	w.install(v2)
 	w.start(w.runner(Config{OnFailure: Stop, Attempts: 1}, v2))

@@ -62,7 +62,7 @@ func TestViewsAreRebuiltTogetherAndIndexedWithoutDDLRights(t *testing.T) {
 	}
 	head, err := w.store.HeadToken(t.Context())
 	livetest.Check(t, err)
-	livetest.Check(t, w.runner(Config{}, first...).CatchUp(t.Context(), head))
+	livetest.Check(t, w.runner(Config{}, first...).catchUp(t.Context(), head))
 	w.indexes = w.indexesOf("single_v1")
 
 	// The views wait for each other early in the log, so that none is done before another has started.

@@ -77,7 +77,7 @@ func TestFirstVersionIsUnreadableUntilComplete(t *testing.T) {
 		if _, err := w.pool.Exec(t.Context(), tallySQL); !pgsql.Is(err, "DB008") {
 			t.Errorf("reading the empty view gives %v, want DB008", err)
 		}
-		livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), token))
+		livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), token))
 		if got := queryValue[int](w, tallySQL); got != 3 {
 			t.Errorf("the sum is %d, want 3", got)
 		}

@@ -62,24 +62,16 @@ func TestRepairRefusesAnUnknownKey(t *testing.T) {
 func TestSwitchIsRetriedBeforeAWaitEnds(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	for _, name := range []string{"CatchUp", "Wait"} {
-		t.Run(name, func(t *testing.T) {
-			d, next := deployTally(t, counts("tally")), tallyView(2)
-			d.stop()
-			d.owner.exec("CREATE MATERIALIZED VIEW mv AS SELECT sum FROM readmodels.tally")
-			stop := d.deploy(next)
-			d.awaitProblem("create it again after the switch")
-			stop()
-			d.owner.exec("DROP MATERIALIZED VIEW mv")
-			if name == "Wait" {
-				d.run(next)
-				livetest.Check(t, admin.New(d.pool, "").Wait(t.Context(), "tally", nil))
-			} else {
-				livetest.Check(t, d.runner(Config{}, next).CatchUp(t.Context(), d.append("a", added{0})))
-			}
-			d.awaitSum(20, 20)
-		})
-	}
+	d, next := deployTally(t, counts("tally")), tallyView(2)
+	d.stop()
+	d.owner.exec("CREATE MATERIALIZED VIEW mv AS SELECT sum FROM readmodels.tally")
+	stop := d.deploy(next)
+	d.awaitProblem("create it again after the switch")
+	stop()
+	d.owner.exec("DROP MATERIALIZED VIEW mv")
+	d.run(next)
+	livetest.Check(t, admin.New(d.pool, "").Wait(t.Context(), "tally", nil))
+	d.awaitSum(20, 20)
 }
 
 // This test is not parallel, because it redirects the default logger.

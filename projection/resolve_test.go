@@ -126,7 +126,7 @@ func TestTokenWaitsThroughTheSwitch(t *testing.T) {
 	v1, v2, v3 := counts("read"), sameColumns(2), moreColumns(3)
 	w := newFixture(t, v1)
 	w.append("b", added{1})
-	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), w.append("a", added{1})))
 	first, err := v1.Find(t.Context(), w.pool, Query{Limit: 1})
 	livetest.Check(t, err)
 
@@ -155,7 +155,7 @@ func TestWaiterAwaitsTheSuccessorOfAnIdleVersion(t *testing.T) {
 	v1, v2 := counts("read"), sameColumns(2)
 	w := newFixture(t, v1)
 	token := w.append("a", added{1})
-	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), token))
 	w.install(v2)
 	wantRow(t, w.pool, v2, sumOnly{1}, AtLeast(token))
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
@@ -186,13 +186,13 @@ func TestReaderNeedsNoStorePrivileges(t *testing.T) {
 	pool := livetest.RuntimeRole(t, w.pool, "", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT ON ALL TABLES IN SCHEMA readmodels")
 	w.exec("REVOKE USAGE ON SCHEMA daybook FROM " + pgsql.Quote(pool.Config().ConnConfig.User))
 	wantRebuilding(t, pool, v1)
-	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), token))
 	livetest.Check(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
 		wantRow(t, tx, v1, count{1, 1, 1})
 		wantRebuilding(t, tx, v2)
 		return nil
 	}))
-	livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v2).catchUp(t.Context(), token))
 	wantRow(t, pool, v2, sumOnly{100})
 }
 
@@ -243,12 +243,12 @@ func TestCodeReadsOnlyACompatibleVersion(t *testing.T) {
 	v1, v2, v3 := sameColumns(1), successor(2, func(n int64) sumOnly { return sumOnly{n} }), sameColumns(3)
 	v2.CompatibleWith, v3.CompatibleWith = NoVersion, 1
 	w := newFixture(t, v1)
-	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), w.append("a", added{5})))
+	livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), w.append("a", added{5})))
 	w.install(v2, v3)
 	wantRebuilding(t, w.pool, v2)
 	wantRow(t, w.pool, v3, sumOnly{500})
 
-	livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), w.append("a", added{7})))
+	livetest.Check(t, w.runner(Config{}, v2).catchUp(t.Context(), w.append("a", added{7})))
 	wantRow(t, w.pool, v2, sumOnly{7})
 	w.exec("UPDATE daybook.projection_versions SET seen_until = '-infinity'")
 	for _, v := range []View[string, sumOnly]{v1, v3} {

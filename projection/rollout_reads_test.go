@@ -22,7 +22,7 @@ func TestRenamedDocumentFieldAwaitsTheSwitch(t *testing.T) {
 		token := w.append("a", added{1})
 		w.install(v1)
 		if !inline {
-			livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+			livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), token))
 		}
 		w.install(v2)
 		wantRebuilding(t, w.pool, v2)

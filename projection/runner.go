@@ -105,7 +105,6 @@ type runner struct {
 	defined []*definition
 	inline  []*definition
 	mirrors []*Mirror
-	bound   *catchUpBound // nil outside CatchUp
 	life    service.Lifecycle
 
 	supervisor atomic.Pointer[supervisor] // of the latest Run
@@ -123,8 +122,6 @@ func (internals) NewRunner(pool *pgxpool.Pool, source consumer.Source, cfg Confi
 		Timeout: cmp.Or(cfg.Timeout, consumer.DefaultTimeout), Observer: cfg.Observer, Probe: cfg.probe, Home: pool,
 	}
 	f := service.ConfigErrors{Prefix: "projection: new runner: "}
-	f.Require(pool != nil, "pool is nil: pass the pool of the read models' database")
-	f.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
 	f.Require(len(projections) > 0, "there are no projections: pass at least one")
 	err := inner.Validate()
 	f.Require(err == nil, "%w", err)
@@ -192,7 +189,7 @@ func (r *runner) prepare(ctx context.Context, db *pgxpool.Pool) error {
 	if err := check(ctx, db, all); err != nil {
 		return err
 	}
-	if err := reconcile(ctx, db, all); err != nil || r.bound != nil {
+	if err := reconcile(ctx, db, all); err != nil {
 		return err
 	}
 	return versions.RaiseTargets(ctx, db, r.refs())

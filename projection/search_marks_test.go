@@ -68,7 +68,7 @@ func TestSlowMarksStopOnlyTheirRow(t *testing.T) {
 
 	v.Version = 2
 	w.install(v)
-	if err := w.runner(Config{Attempts: 1, OnFailure: Stop}, v).CatchUp(t.Context(), token); err == nil || !strings.Contains(err.Error(), "combining marks") {
+	if err := w.runner(Config{Attempts: 1, OnFailure: Stop}, v).catchUp(t.Context(), token); err == nil || !strings.Contains(err.Error(), "combining marks") {
 		t.Errorf("the build of a new version gives %v, want a refusal", err)
 	}
 	if _, err := v.Replay(w.store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{})); err == nil || !strings.Contains(err.Error(), "combining marks") {

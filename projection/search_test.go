@@ -79,7 +79,7 @@ func TestSearchFindsWhatUsersType(t *testing.T) {
 		w.append(key, other{title})
 	}
 	token := w.append("k7", other{"Dune"}, listed{[]string{"Herbert", "signed", "space\nopera", `"quoted"\under`, "\x01worm"}})
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), token))
 	for want, texts := range map[string][]string{
 		"k1":                   {"the", "CAFE", "cafe\u0301", "O'Brien", "brien caf", "strasse", "STRAẞE", "lodz", `!"cafe" & (of):* | \`, "k1"},
 		"k2":                   {"ada.king@exa", "example", "png", "foo_bar.p", "1e", "1e5", "3.1", "14"},
@@ -215,7 +215,7 @@ func TestChangingSearchNeedsAVersion(t *testing.T) {
 		old.Search = former
 		w := newFixture(t, old)
 		token := w.append("k", other{"Dune"})
-		livetest.Check(t, w.runner(Config{}, old).CatchUp(t.Context(), token))
+		livetest.Check(t, w.runner(Config{}, old).catchUp(t.Context(), token))
 		v := searchedBooks()
 		mustBe[*ShapeError](t, Install(t.Context(), w.pool, v))
 		v.Version = 2

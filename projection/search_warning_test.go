@@ -45,7 +45,7 @@ func TestSearchWarnsOnceOfARowThatLosesAddedWords(t *testing.T) {
 			w := newFixture(t, v)
 			for i, n := range []int{c.fits, c.overflows, c.overflows} {
 				token := w.append(fmt.Sprint("k", i), other{"secret " + strings.Repeat(c.text, n)})
-				livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), token))
+				livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), token))
 				cut := livetest.QueryValue[int](t, w.pool, "SELECT count(*)::int FROM readmodels."+v.Name+"_v1 WHERE NOT _search @@ '~'::tsquery")
 				if got := warnings("shorten the searched text"); cut != i || got != min(i, 1) {
 					t.Errorf("after %d repetitions, %d rows are cut with %d warnings, want %d and %d", n, cut, got, i, min(i, 1))

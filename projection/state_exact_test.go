@@ -44,7 +44,7 @@ func TestStateViewKeepsATimeZone(t *testing.T) {
 	w := newFixture(t, v, inline, trusting, bulk).withInline(inline)
 	var log livetest.LogBuffer
 	for range 2 { // each runner stands for another process
-		livetest.Check(t, w.runner(Config{Logger: log.Logger()}, v, trusting).CatchUp(t.Context(), w.append("a", added{1})))
+		livetest.Check(t, w.runner(Config{Logger: log.Logger()}, v, trusting).catchUp(t.Context(), w.append("a", added{1})))
 	}
 	foldInBulk(w, bulk, 1)
 	for _, v := range []View[string, subscription]{v, inline, bulk} {
@@ -63,12 +63,12 @@ func TestAuditMarksTheLossyRowsOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	v := viewOfState(subscription.renew)
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{1})))
 	w.exec("UPDATE daybook.projection_versions SET loses_details = false")
 	if found := w.audit(v); len(found) > 0 {
 		t.Errorf("a row that is right has the findings %v", found)
 	}
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{1})))
 	wantDue(w, v, "a", firstOfApril)
 }
 
@@ -111,7 +111,7 @@ func TestStateViewKeepsSharedMemoryAndDeletedStates(t *testing.T) {
 	revived.Name, revived.Gone = "revived", func(n int) bool { return n == 2 }
 	w := newFixture(t, shared, revived)
 	for events, want := range []int{1, 0, 3} {
-		livetest.Check(t, w.runner(Config{}, shared, revived).CatchUp(t.Context(), w.append("a", added{})))
+		livetest.Check(t, w.runner(Config{}, shared, revived).catchUp(t.Context(), w.append("a", added{})))
 		if round, n := rowsOf(w, shared)["a"].Rounds[0], rowsOf(w, revived)["a"]; round != events || n != want {
 			t.Errorf("got the round %d and the count %d, want %d and %d", round, n, events, want)
 		}

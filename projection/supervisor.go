@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/mirror"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
-	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -186,7 +185,7 @@ func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Bui
 			return d.maintain(ctx, s.conns.Work, b)
 		})
 	}
-	if b.HasCheck && s.bound == nil {
+	if b.HasCheck {
 		s.tasks.Go(ctx, "projection: verifying", func() error { return s.runCheck(ctx, b, viewcheck.Worker.Serve) })
 	}
 }
@@ -196,7 +195,6 @@ func (s *supervisor) step(ctx context.Context, name string, builds []versions.Bu
 	switcher := s.switchers[name]
 	if switcher == nil {
 		switcher = &versions.Switcher{Lease: s.cfg.LeaseOrDefault(), Drain: s.drain, Latency: s.conns.Latency, Logger: s.cfg.Logger}
-		switcher.WholeAppends = s.bound == nil
 		s.switchers[name] = switcher
 	}
 	s.tasks.Go(ctx, "projection: switching "+name, func() error {
@@ -222,7 +220,7 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	if spec.Ordered && !spec.ByTenant {
 		cfg.OnFailure = Stop
 	}
-	g := &workerGroup{b, consumer.NewSegments(spec, s.bound.limit(s.source, b), cfg), stop, make(chan struct{})}
+	g := &workerGroup{b, consumer.NewSegments(spec, s.source, cfg), stop, make(chan struct{})}
 	s.pollSoon()
 	s.running.Go(func() {
 		defer close(g.done)
@@ -249,11 +247,7 @@ func (r *runner) newScan() *logscan.Scan {
 	if !ok || !carriesLog(r.source) {
 		return nil
 	}
-	scan := &logscan.Scan{Source: log, End: eventlog.Unbounded, Batch: cmp.Or(r.cfg.BatchSize, rebuildBatch)}
-	if r.bound != nil {
-		scan.End = r.bound.until.Ordinal()
-	}
-	return scan
+	return &logscan.Scan{Source: log, Batch: cmp.Or(r.cfg.BatchSize, rebuildBatch)}
 }
 
 // spec returns the specification of the workers for b.
@@ -295,8 +289,8 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 			return nil
 		}
 	}
-	// ByTenant changes the events of the source, and [runner.CatchUp] gives each shadow an end of its own.
-	if d.bulk != nil && !spec.ByTenant && (s.bound == nil || !b.IsShadow()) {
+	// ByTenant changes the events of the source.
+	if d.bulk != nil && !spec.ByTenant {
 		spec.Rebuild.Scan = func() *logscan.Scan {
 			if inBulk() && !latest().Complete { // a complete version may have readers, or a switch may wait for it
 				return s.scan

@@ -34,8 +34,8 @@ func TestTopicStartsAtHeadOnlyOnce(t *testing.T) {
 	}
 }
 
-// CatchUp on a topic registers the group, so that the outbox retains its messages. It fails if messages have already
-// been deleted.
+// A projection on a topic registers the group, so that the outbox retains its messages. It stops if messages have
+// already been deleted.
 func TestTopicCatchUpRegistersGroup(t *testing.T) {
 	t.Parallel()
 	view, late := loggingProjection("caught"), loggingProjection("too_late")
@@ -43,7 +43,7 @@ func TestTopicCatchUpRegistersGroup(t *testing.T) {
 	w.run(w.relay(w.channel, delivery.Config{CleanEvery: 20 * time.Millisecond}))
 	token := w.appendNumbers(1, 5)
 	r := w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "of_caught"}), Config{}, view)
-	if err := r.CatchUp(t.Context(), token); err != nil {
+	if err := r.catchUp(t.Context(), token); err != nil {
 		t.Fatal(err)
 	}
 	if state := w.groupState("of_caught"); state != "following" {
@@ -55,9 +55,9 @@ func TestTopicCatchUpRegistersGroup(t *testing.T) {
 	livetest.Eventually(t, "the rows are gone", func() bool { return w.outboxRows() <= 1 })
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	err := w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "of_late"}), Config{}, late).CatchUp(ctx, token)
+	err := w.runnerOn(w.subscription(w.channel, delivery.SubscriptionConfig{Group: "of_late"}), Config{}, late).catchUp(ctx, token)
 	var stopped *StoppedError
 	if !errors.As(err, &stopped) || ctx.Err() != nil {
-		t.Errorf("CatchUp on deleted messages returned %v, want a StoppedError", err)
+		t.Errorf("the wait on deleted messages returned %v, want a StoppedError", err)
 	}
 }

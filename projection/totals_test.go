@@ -173,7 +173,7 @@ func TestConditionsAreNormalizedLikeStoredValues(t *testing.T) {
 			return row{at, early, new(at), sql.NullTime{Time: at, Valid: true}, wrappedTime{at}, 0.1, email, sql.Null[foldedEmail]{V: email, Valid: true}}
 		})}}
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{1})))
 	_, err := v.Get(t.Context(), w.pool, at)
 	livetest.Check(t, err)
 	for column, value := range map[string]any{

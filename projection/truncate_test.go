@@ -29,7 +29,7 @@ func TestTruncateOfAViewIsRefused(t *testing.T) {
 	inline := scaledSums("inline", ByStream, 1)
 	inline.Inline = true
 	w := newFixture(t, paid, inline)
-	livetest.Check(t, w.runner(Config{}, paid).CatchUp(t.Context(), w.append("a", added{100})))
+	livetest.Check(t, w.runner(Config{}, paid).catchUp(t.Context(), w.append("a", added{100})))
 	w.exec(`CREATE TABLE accounts (key text COLLATE "C" PRIMARY KEY); INSERT INTO accounts VALUES ('a');
 		ALTER TABLE readmodels.paid_v1 ADD FOREIGN KEY (key) REFERENCES accounts`)
 
@@ -40,7 +40,7 @@ func TestTruncateOfAViewIsRefused(t *testing.T) {
 	w.refusesTruncate("TRUNCATE readmodels.inline_v1", "inline")
 
 	token := w.append("a", added{100})
-	livetest.Check(t, w.runner(Config{}, paid).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, paid).catchUp(t.Context(), token))
 	wantRow(t, w.pool, paid, 200, AtLeast(token))
 
 	w.exec("SET LOCAL daybook.allow_truncate = on; TRUNCATE readmodels.paid_v1")

@@ -42,7 +42,7 @@ func TestBulkCopiesEveryColumnType(t *testing.T) {
 	t.Parallel()
 	copied, inserted := variedRows("copied"), variedRows("inserted")
 	w := newFixture(t, copied, inserted)
-	livetest.Check(t, w.runner(Config{}, inserted).CatchUp(t.Context(), w.append("a", firstNumbers(20)...)))
+	livetest.Check(t, w.runner(Config{}, inserted).catchUp(t.Context(), w.append("a", firstNumbers(20)...)))
 	foldInBulk(w, copied, 20)
 	rows := func(name string) []string {
 		return livetest.QueryColumn[string](t, w.pool, "SELECT x::text FROM readmodels."+name+" x ORDER BY key")

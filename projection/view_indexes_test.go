@@ -64,7 +64,7 @@ func newIndexFixture(t *testing.T, pool *pgxpool.Pool) indexFixture {
 	}
 	head, err := w.store.HeadToken(t.Context())
 	livetest.Check(t, err)
-	livetest.Check(t, w.runner(Config{}, titles(1, 0)).CatchUp(t.Context(), head))
+	livetest.Check(t, w.runner(Config{}, titles(1, 0)).catchUp(t.Context(), head))
 	w.install(titles(2, 0))
 	role := livetest.RuntimeRole(t, pool, "daybook", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
 	w.worker = &fixture{t, role, livetest.Store(t, role, pgstore.Config{})}

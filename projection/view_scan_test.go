@@ -52,7 +52,7 @@ func TestViewsOfOnePageDecodeImmutablePayloadsOnce(t *testing.T) {
 	lists.Store(0)
 	_, err := w.store.SafeHead(t.Context())
 	livetest.Check(t, err)
-	scan := logscan.Scan{Source: w.store.Log(), End: eventlog.Unbounded, Batch: 10}
+	scan := logscan.Scan{Source: w.store.Log(), Batch: 10}
 	riders := map[string]*logscan.Rider{}
 	for _, name := range []string{"first", "second", "third"} {
 		riders[name] = scan.Join(0, catalog.Types(), wholeEvent)
@@ -88,7 +88,7 @@ func TestViewsOfOnePageDecodeImmutablePayloadsOnce(t *testing.T) {
 func (w *fixture) addLog(b *bulkFold) (*eventlog.Block, error) {
 	_, err := w.store.SafeHead(w.t.Context())
 	livetest.Check(w.t, err)
-	scan := logscan.Scan{Source: w.store.Log(), End: eventlog.Unbounded, Batch: 100}
+	scan := logscan.Scan{Source: w.store.Log(), Batch: 100}
 	part, err := scan.Join(0, b.buffer.c.names, b.Needs()).Next(w.t.Context(), 0)
 	livetest.Check(w.t, err)
 	_, err = b.AddPart(w.t.Context(), w.pool, part)
@@ -154,7 +154,7 @@ func TestScanEndsAtTheSafeHead(t *testing.T) {
 	w.append("c", added{3})
 	_, err = w.store.SafeHead(t.Context())
 	livetest.Check(t, err)
-	scan := logscan.Scan{Source: w.store.Log(), End: eventlog.Unbounded, Batch: 10}
+	scan := logscan.Scan{Source: w.store.Log(), Batch: 10}
 	part, err := scan.Join(0, testEvents.Types(), 0).Next(t.Context(), 0)
 	if err != nil || len(part.Indexes) != 1 || part.Through != 1 || !part.Last {
 		t.Errorf("got %d events through position %d and the error %v, want only the first", len(part.Indexes), part.Through, err)

@@ -226,7 +226,7 @@ func TestReadersAndWatchersShareNoRow(t *testing.T) {
 	w := newFixture(t, v)
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(ctx, w.append("a", events...)))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(ctx, w.append("a", events...)))
 
 	check := func(what string, got map[string]tracedRow) {
 		t.Helper()

@@ -31,9 +31,8 @@ type WaiterConfig struct {
 // A Waiter is safe for concurrent use if its Querier is.
 type Waiter struct {
 	internalsPart
-	db         Querier
-	observer   eventstore.Observer
-	catchingUp bool // set by CatchUp: wait through retries, and for the named version even if it is inactive
+	db       Querier
+	observer eventstore.Observer
 }
 
 // NewWaiter returns a waiter that queries db.
@@ -68,10 +67,8 @@ func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, projection
 		return nil
 	}
 	noteOwnWait(ctx, token, projections...)
-	if !w.catchingUp {
-		counted := countRead(ctx, w.db, projections[0].ConsumerRef())
-		defer counted.end(ctx, &err)
-	}
+	counted := countRead(ctx, w.db, projections[0].ConsumerRef())
+	defer counted.end(ctx, &err)
 	return w.observedWait(ctx, newTokenWait(token), projections)
 }
 
@@ -103,7 +100,7 @@ const (
 )
 
 func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named) error {
-	q.projections, q.awaitRetries, q.exact = projections, w.catchingUp, w.catchingUp
+	q.projections = projections
 	for _, n := range projections {
 		ref := n.ConsumerRef()
 		if consumer.Inside(ctx, ref) {
@@ -196,7 +193,6 @@ type tokenWait struct {
 	servingBuild   *versions.Build // if the requested version is inactive, the version that reached the token
 	exact          bool            // wait for the named version even if it is inactive
 	reading        bool            // the wait is part of a read, which uses servingBuild
-	awaitRetries   bool            // wait for retrying keys instead of failing
 	checkedBlocked bool            // blocked keys have been checked at least once
 	triedInline    bool            // pollInline has been called
 	unusual        bool            // pollUsual could not answer

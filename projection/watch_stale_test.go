@@ -26,7 +26,7 @@ func TestWatchReportsAViewWithoutProgress(t *testing.T) {
 			t.Parallel()
 			v := tallyView(1)
 			w := newFixture(t, v)
-			livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{1})))
+			livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{1})))
 			worker := openFixture(t, livetest.RuntimeRole(t, w.pool, "", tallyGrants(v)...))
 			role := queryValue[string](worker, "SELECT quote_ident(current_user)")
 			repair := func() { w.start(worker.runner(Config{}, v)) }
@@ -73,7 +73,7 @@ func TestOnlyALastingStallIsStale(t *testing.T) {
 		}
 		return last
 	}
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{1})))
 	w.exec(ageEvents + ageCommits)
 	check("an idle log", time.Hour, false)
 	w.append("a", added{1}, added{1}, added{1})
@@ -119,7 +119,7 @@ func TestWatchReportsARetiredVersion(t *testing.T) {
 	v1, v2 := counts("read"), moreColumns(2)
 	w := newFixture(t, v1)
 	token := w.append("a", added{1})
-	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+	livetest.Check(t, w.runner(Config{}, v1).catchUp(t.Context(), token))
 	old := startWatch(t, w.pool, v1, "a")
 	old.want(count{1, 1, 1})
 	w.install(v2)

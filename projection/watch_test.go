@@ -169,7 +169,7 @@ func TestWatchersGetTheirOwnCopies(t *testing.T) {
 		On(func(Event[added]) key { return k }, func(state, Event[added]) state { return row() }),
 	}}
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{1})))
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		cfg := w.pool.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
@@ -288,7 +288,7 @@ func TestWatchReportsLastingFailuresAndRecovers(t *testing.T) {
 	t.Parallel()
 	v := tallyView(1)
 	w := newFixture(t, v)
-	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{1})))
+	livetest.Check(t, w.runner(Config{}, v).catchUp(t.Context(), w.append("a", added{1})))
 	cfg := livetest.RuntimeRole(t, w.pool, "", tallyGrants(v)...).Config()
 	cfg.ConnConfig.RuntimeParams["application_name"] = "watcher"
 	pool := livetest.Connect(t, cfg)

@@ -17,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/bench/child"
-	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
 
 const (
@@ -94,8 +93,7 @@ func (o order) carryOut(ctx context.Context) (u usage, _ error) {
 	}
 	defer pool.Close()
 	if o.KeepEpoch {
-		_, err := pgstore.SetEpoch(ctx, pool, "daybook", pgstore.EpochKeep)
-		return u, err
+		return u, keepEpoch(ctx, pool)
 	}
 	began := time.Now()
 	if o.ByHand {

@@ -13,9 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/projection/projector"
-	"github.com/daybook-go/daybook/internal/store/pgstore"
-	"github.com/daybook-go/daybook/projection"
 )
 
 // streamEvents is the length of each stream of a history.
@@ -76,27 +73,13 @@ func (h history) fill(ctx context.Context) error {
 
 // rebuild times the installation, the replay and the switch of a new version of the view.
 func (h history) rebuild(ctx context.Context, version int) (r rebuilt, _ error) {
-	quiet := slog.New(slog.DiscardHandler)
-	store, err := pgstore.New(ctx, h.pool, pgstore.Config{Logger: quiet})
-	if err != nil {
-		return r, err
-	}
-	defer store.Close()
 	view := balances
 	view.Version = version
-	runner, err := projector.NewRunner(h.pool, store.Log(), projection.Config{Logger: quiet}, view)
+	took, err := h.timeBuild(ctx, view)
 	if err != nil {
 		return r, err
 	}
-	head := eventstore.MakeToken(store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(h.events))})
-	start := time.Now()
-	if err := projector.Install(ctx, h.pool, view); err != nil {
-		return r, err
-	}
-	if err := runner.CatchUp(ctx, head); err != nil {
-		return r, err
-	}
-	r.Rate = float64(h.events) / time.Since(start).Seconds()
+	r.Rate = float64(h.events) / took.Seconds()
 	return r, h.verify(ctx, fmt.Sprint("readmodels.balances_v", version))
 }
 

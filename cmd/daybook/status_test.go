@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/checks/catchup"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -96,11 +97,11 @@ func TestStatusShowsConsumers(t *testing.T) {
 	wantRow(t, consumerRow(t, url, "balances"), map[string]string{"VERSION": "3", "KIND": "projection", "STATE": "no worker",
 		"CHECKPOINT": "0", "LAG": "10", "OWNER": "-"})
 
-	runner, err := projector.NewRunner(pool, store.Log(), projection.Config{}, followed)
+	runner, err := projector.NewRunner(pool, catchup.Prefix(store.Log(), tokens[5]), projection.Config{}, followed)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := runner.CatchUp(ctx, tokens[5]); err != nil {
+	if err := catchup.To(ctx, pool, runner.Run, projection.NewWaiter(pool, projection.WaiterConfig{}), tokens[5], []projection.Named{followed}); err != nil {
 		t.Fatal(err)
 	}
 	row := consumerRow(t, url, "balances")

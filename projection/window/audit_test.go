@@ -29,7 +29,7 @@ func TestAuditComparesWindowsWithARecount(t *testing.T) {
 		same.Windows, changed.Windows = windows, windows
 		changed.Folds = folding(name, func(n int, _ click) (int, error) { return n + 2, nil }).Folds
 		livetest.Check(t, projector.Install(w.ctx, w.pool, window.New(same)))
-		livetest.Check(t, w.runner(projection.Config{}, window.New(same)).CatchUp(w.ctx, token))
+		livetest.Check(t, w.runner(projection.Config{}, window.New(same)).catchUp(w.ctx, token))
 		for want, cfg := range []window.Config[int]{same, changed} {
 			subject, err := projector.Inspect(window.New(cfg))
 			livetest.Check(t, err)
@@ -58,7 +58,7 @@ func TestEarlierWindowIsRebuiltOrFrozen(t *testing.T) {
 			cfg := frozen(publishing("sales", nil))
 			w := newFixture(t, window.New(cfg))
 			token := w.append("a", clicksAt(1, 20, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2)...)
-			livetest.Check(t, w.runner(projection.Config{}, window.New(cfg)).CatchUp(w.ctx, token))
+			livetest.Check(t, w.runner(projection.Config{}, window.New(cfg)).catchUp(w.ctx, token))
 			if c.rebuilding {
 				livetest.Check(t, admin.New(w.pool, "").As("test", "test").Rebuild(w.ctx, "sales"))
 				for _, table := range []string{"sales", "sales_late", "_clock"} {

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/checks/catchup"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -118,12 +119,33 @@ func openFixture(t *testing.T, pool *pgxpool.Pool) *fixture {
 	return &fixture{t, ctx, pool, livetest.Store(t, pool, pgstore.Config{})}
 }
 
-func (w *fixture) runner(cfg projection.Config, views ...projection.Definition) projector.Runner {
+// runner runs views on the fixture's log.
+type runner struct {
+	projector.Runner
+	w     *fixture
+	cfg   projection.Config
+	views []projection.Definition
+}
+
+// catchUp applies the log up to token, but no further, and stops.
+func (r runner) catchUp(ctx context.Context, token eventstore.Token) error {
+	bounded, err := projector.NewRunner(r.w.pool, catchup.Prefix(r.w.store.Log(), token), r.cfg, r.views...)
+	if err != nil {
+		return err
+	}
+	var views []projection.Named
+	for _, v := range r.views {
+		views = append(views, v)
+	}
+	return catchup.To(ctx, r.w.pool, bounded.Run, projection.NewWaiter(r.w.pool, projection.WaiterConfig{}), token, views)
+}
+
+func (w *fixture) runner(cfg projection.Config, views ...projection.Definition) runner {
 	w.t.Helper()
 	cfg.Logger = slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	r, err := projector.NewRunner(w.pool, w.store.Log(), cfg, views...)
 	livetest.Check(w.t, err)
-	return r
+	return runner{r, w, cfg, views}
 }
 
 func (w *fixture) start(cfg projection.Config, views ...projection.Definition) (stop func()) {

@@ -53,7 +53,7 @@ func TestImportFiresOnlyWindowsWithLiveEvents(t *testing.T) {
 		w.append("a", at("joined", 6))
 		w.importClicks(at("old", 11), at("old", 21), at("old", 7), at("old", 26), at("old", 31))
 		token := w.append("a", at("live", 46)) // closes the two windows that were open at the end of the import
-		livetest.Check(t, w.runner(projection.Config{BatchSize: batchSize}, view).CatchUp(w.ctx, token))
+		livetest.Check(t, w.runner(projection.Config{BatchSize: batchSize}, view).catchUp(w.ctx, token))
 		expect(t, "messages", w.messages("clicks"), "joined0=2 live0=1 mixed0=2 old20=2 old30=1")
 		expect(t, "rows", describeAll(t, view.Range(w.ctx, w.pool, "old", time.Time{}, time.Time{})), "old0=2/corrected old10=1 old20=2 old30=1")
 	}
@@ -71,7 +71,7 @@ func TestImportFiresASessionWithLiveEvents(t *testing.T) {
 	w.append("a", at("mixed", 15))
 	w.importClicks(at("mixed", 8), at("old", 9), at("old", 100)) // the first joins the two sessions
 	token := w.append("a", at("live", 101))
-	livetest.Check(t, w.runner(projection.Config{BatchSize: 1}, view).CatchUp(w.ctx, token))
+	livetest.Check(t, w.runner(projection.Config{BatchSize: 1}, view).catchUp(w.ctx, token))
 	expect(t, "messages", w.messages("clicks"), "mixed1=3")
 }
 
@@ -97,11 +97,11 @@ func fireSomeByImport(t *testing.T, declare func(after func(context.Context) err
 	want = w.openWindows(1005)
 	w.importClicks(click{Key: "0000:old", Second: 2}, click{Key: "old", Second: 2}) // in the first page, and in the last
 	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Timeout}, failing)
-	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Key: "next", Second: 12})))
+	livetest.Check(t, runner.catchUp(w.ctx, w.append("b", click{Key: "next", Second: 12})))
 
 	w.importClicks(click{Key: "closing", Second: second}, click{Key: "closing", Second: second})
 	token := w.append("b", click{Key: "next", Second: second})
-	if _, ok := errors.AsType[*projection.StoppedError](runner.CatchUp(w.ctx, token)); !ok {
+	if _, ok := errors.AsType[*projection.StoppedError](runner.catchUp(w.ctx, token)); !ok {
 		t.Fatal("the projection has not stopped")
 	}
 	if sent := len(strings.Fields(w.messages("clicks"))); sent == 0 || sent > 1002 {
@@ -176,11 +176,11 @@ func TestImportedEventBehindAnAppendedOneFiresManyWindows(t *testing.T) {
 	w.ctx = t.Context()
 	want := w.openWindows(1005)
 	runner := w.runner(projection.Config{Timeout: livetest.Timeout}, view)
-	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Key: "next", Second: 12})))
+	livetest.Check(t, runner.catchUp(w.ctx, w.append("b", click{Key: "next", Second: 12})))
 
 	w.append("b", click{Key: "next", Second: 12})
 	w.importClicks(click{Key: "closing", Second: 16}, click{Key: "closing", Second: 16})
-	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Key: "next", Second: 16})))
+	livetest.Check(t, runner.catchUp(w.ctx, w.append("b", click{Key: "next", Second: 16})))
 	expect(t, "messages", w.messages("clicks"), want)
 	expect(t, "appended events", livetest.QueryValue[int](t, w.pool, "SELECT value FROM readmodels.clicks WHERE key = 'next'"), 3)
 }
@@ -194,12 +194,12 @@ func TestImportTellsManyWindowsApart(t *testing.T) {
 	runner := w.runner(projection.Config{BatchSize: 2000}, view)
 	closeAt := func(second int64) {
 		w.importClicks(click{Key: "old", Second: second}, click{Key: "old", Second: second})
-		livetest.Check(t, runner.CatchUp(w.ctx, w.append("a", click{Key: "next", Second: second})))
+		livetest.Check(t, runner.catchUp(w.ctx, w.append("a", click{Key: "next", Second: second})))
 	}
 	w.append("a", click{Key: "plumless", Second: 1}, click{Key: "old0@", Second: 1})
 	w.importClicks(click{Key: "buckeroo", Second: 2}) // has the CRC-32 of "plumless"
 	w.importClicks(manyClicks("old", 10_100, 2)...)
-	livetest.Check(t, runner.CatchUp(w.ctx, w.append("a", click{Key: "later", Second: 3})))
+	livetest.Check(t, runner.catchUp(w.ctx, w.append("a", click{Key: "later", Second: 3})))
 	if size := livetest.QueryValue[int](t, w.pool, "SELECT length(state::text) FROM clicks_v1._clock"); size > 1000 {
 		t.Errorf("with three live windows, the clock has %d bytes", size)
 	}
@@ -222,7 +222,7 @@ func TestTransferKeepsLateEventsLate(t *testing.T) {
 	}
 	rows := func(w *fixture) string {
 		token := w.flush(view)
-		livetest.Check(t, w.runner(projection.Config{}, view).CatchUp(w.ctx, token))
+		livetest.Check(t, w.runner(projection.Config{}, view).catchUp(w.ctx, token))
 		return rowsOf(w, view, token)
 	}
 	source := newFixture(t, view)

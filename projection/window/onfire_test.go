@@ -88,7 +88,7 @@ func TestFailingOnFireStopsUntilFixed(t *testing.T) {
 	w := newFixture(t, broken)
 	w.append("a", clicksAt(knownTimes...)...)
 	token := w.flush(broken)
-	err := w.runner(projection.Config{Attempts: 1}, broken).CatchUp(w.ctx, token)
+	err := w.runner(projection.Config{Attempts: 1}, broken).catchUp(w.ctx, token)
 	if _, ok := errors.AsType[*projection.StoppedError](err); !ok || !strings.Contains(err.Error(), "no recipient") {
 		t.Fatalf("got %v, want a StoppedError with the cause", err)
 	}
@@ -117,7 +117,7 @@ func TestOnFireForMoreWindowsThanOnePage(t *testing.T) {
 	v := correcting(nil)
 	w := newFixture(t, v)
 	want := w.openWindows(1005)
-	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Timeout, BatchSize: 2000}, v).CatchUp(w.ctx, w.flush(v)))
+	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Timeout, BatchSize: 2000}, v).catchUp(w.ctx, w.flush(v)))
 	expect(t, "messages", w.messages("clicks"), want)
 }
 
@@ -133,9 +133,9 @@ func fireSome(t *testing.T) (w *fixture, token eventstore.Token, want string) {
 	w = newFixture(t, v)
 	want = w.openWindows(1005)
 	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Timeout}, v)
-	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Second: 12})))
+	livetest.Check(t, runner.catchUp(w.ctx, w.append("b", click{Second: 12})))
 	token = w.append("b", click{Second: 15})
-	if _, ok := errors.AsType[*projection.StoppedError](runner.CatchUp(w.ctx, token)); !ok {
+	if _, ok := errors.AsType[*projection.StoppedError](runner.catchUp(w.ctx, token)); !ok {
 		t.Fatal("the projection has not stopped")
 	}
 	sent := len(strings.Fields(w.messages("clicks")))

@@ -73,7 +73,7 @@ func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 	w := newFixture(t, broken)
 	w.appendEach("a", clicksAt(1, 2, 3)...)
 	token := w.append("b", clicksAt(4, 30)...)
-	err := w.runner(projection.Config{Attempts: 1}, broken).CatchUp(w.ctx, token)
+	err := w.runner(projection.Config{Attempts: 1}, broken).catchUp(w.ctx, token)
 	if _, ok := errors.AsType[*projection.StoppedError](err); !ok || !strings.Contains(err.Error(), "unknown page") {
 		t.Fatalf("got %v, want a StoppedError with the cause", err)
 	}

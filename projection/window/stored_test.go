@@ -81,7 +81,7 @@ func TestStoredStateIgnoresBatchBoundaries(t *testing.T) {
 			cfg.Windows, cfg.Lateness, cfg.Segments = windows, 5*time.Second, 2
 			v := window.New(cfg)
 			livetest.Check(t, projector.Install(w.ctx, w.pool, v))
-			livetest.Check(t, w.runner(projection.Config{BatchSize: size, Timeout: livetest.Timeout}, v).CatchUp(w.ctx, w.flush(v)))
+			livetest.Check(t, w.runner(projection.Config{BatchSize: size, Timeout: livetest.Timeout}, v).catchUp(w.ctx, w.flush(v)))
 			rows, _, rowsErr := v.Find(w.ctx, w.pool, projection.Query{Limit: 10_000})
 			late, _, lateErr := v.Late(w.ctx, w.pool, projection.Query{Limit: 10_000})
 			livetest.Check(t, errors.Join(rowsErr, lateErr))
@@ -121,7 +121,7 @@ func TestMissingGrantStopsTheProjection(t *testing.T) {
 	t.Parallel()
 	v := window.New(counting("clicks"))
 	w := openFixture(t, livetest.RuntimeRole(t, newFixture(t, v).pool, "daybook")) // the role is created after Install
-	err := w.runner(projection.Config{}, v).CatchUp(w.ctx, w.append("a", click{Second: 1}))
+	err := w.runner(projection.Config{}, v).catchUp(w.ctx, w.append("a", click{Second: 1}))
 	if _, ok := errors.AsType[*projection.StoppedError](err); !ok || !strings.Contains(err.Error(), "grant USAGE") {
 		t.Fatalf("got %v, want a StoppedError with the remedy", err)
 	}
@@ -134,7 +134,7 @@ func TestRangeFindAndLate(t *testing.T) {
 	w := newFixture(t, v)
 	w.append("a", clicksAt(knownTimes...)...)
 	token := w.append("b", click{Key: "o'k", Second: 30}, click{Key: "\x00", Second: 30}, click{Second: -1})
-	livetest.Check(t, w.runner(projection.Config{}, v).CatchUp(w.ctx, token))
+	livetest.Check(t, w.runner(projection.Config{}, v).catchUp(w.ctx, token))
 
 	between := func(key string, from, to time.Time) string {
 		return describeAll(t, v.Range(w.ctx, w.pool, key, from, to))

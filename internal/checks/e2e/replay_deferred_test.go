@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/checks/catchup"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -28,7 +29,7 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 		livetest.Check(r.t, projector.Install(r.t.Context(), r.pool, p))
 		runner, err := projector.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1}, p)
 		livetest.Check(r.t, err)
-		return runner.CatchUp(r.t.Context(), token)
+		return catchup.To(r.t.Context(), r.pool, runner.Run, projection.NewWaiter(r.pool, projection.WaiterConfig{}), token, []projection.Named{p})
 	}
 	fixed, manual := version(2, nil), version(2, nil)
 	manual.ManualSwitch = true
@@ -36,7 +37,6 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 		return apptest.Start(r.t, apptest.New(r.t, r.pool, func(app *daybook.App) { app.Project(fixed) }))
 	}
 	for name, wait := range map[string]func(*receiptFixture, eventstore.Token) error{
-		"CatchUp":  func(r *receiptFixture, token eventstore.Token) error { return catchUp(r, fixed, token) },
 		"WaitIdle": func(r *receiptFixture, _ eventstore.Token) error { return apptest.WaitIdle(r.t, deploy(r)) },
 		"WaitFor": func(r *receiptFixture, token eventstore.Token) error {
 			deploy(r)

@@ -18,11 +18,13 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/checks/catchup"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -77,8 +79,8 @@ func (p payloadProgram) run(t *testing.T) {
 			batches.poisoned = append(batches.poisoned, v.Name)
 		}
 	}
-	newRunner := func() projector.Runner {
-		runner, err := projector.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{
+	newRunner := func(source consumer.Source) projector.Runner {
+		runner, err := projector.NewRunner(pool, source, projection.Config{
 			BatchSize: p.BatchSize, Observer: batches, Attempts: 1000, RetryBase: 50 * time.Millisecond, RetryCap: 200 * time.Millisecond,
 			Classify: func(error) eventstore.FailureKind { return eventstore.Transient },
 		}, views...)
@@ -86,15 +88,20 @@ func (p payloadProgram) run(t *testing.T) {
 		return runner
 	}
 
-	livetest.Check(t, newRunner().CatchUp(t.Context(), pause))
+	var named []projection.Named
+	for _, v := range views {
+		named = append(named, v)
+	}
+	untilPause := newRunner(catchup.Prefix(livetest.Engine(store).Log(), pause))
+	livetest.Check(t, catchup.To(t.Context(), pool, untilPause.Run, projection.NewWaiter(pool, projection.WaiterConfig{}), pause, named))
 	for _, v := range p.Views {
 		p.compare(t, pool, v, p.Pause)
 	}
 
-	// CatchUp has declared the versions complete, and a complete version takes no part in a scan.
+	// The pause has declared the versions complete, and a complete version takes no part in a scan.
 	livetest.Exec(t, pool, "UPDATE daybook.projection_versions SET target = $1 WHERE version = 2", end)
 	poisonous.Store(true)
-	stop := livetest.Start(t, newRunner().Run)
+	stop := livetest.Start(t, newRunner(livetest.Engine(store).Log()).Run)
 	for _, v := range p.Views {
 		livetest.Eventually(t, v.Name+" reaches the end, or waits for newer code", func() bool {
 			_, waits := batches.waiting.Load(v.Name)

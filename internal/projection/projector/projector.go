@@ -32,5 +32,4 @@ type Runner interface {
 	Run(context.Context) error
 	Health(context.Context) eventstore.Health
 	Lag(context.Context) ([]progress.ProjectionLag, error)
-	CatchUp(context.Context, eventstore.Token) error
 }

@@ -53,7 +53,7 @@ const Handlers = "handlers"
 type Build struct {
 	registry.Ref
 	Role, Intent string
-	Target       int64     // the position from which the build is complete; -1 if Runner.CatchUp chose where it ends
+	Target       int64     // the position from which the build is complete; -1 if release 0.7 built it only up to a token
 	Backfilled   int64     // the position up to which an inline view has folded past events
 	Home         string    // the PostgreSQL schema of the SQL views that readers use
 	Tables       []string  // Projection.Tables

@@ -44,7 +44,7 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 				return false, err
 			}
 		}
-		return s.ready(ctx, db, next, goal)
+		return ready(ctx, db, next, goal)
 	}
 
 	if err := hold(active); err != nil {

@@ -40,8 +40,6 @@ type Switcher struct {
 	Latency *pgsql.Latency
 	// Logger reports a rebuild that has changed rows. Nil means [slog.Default].
 	Logger *slog.Logger
-	// WholeAppends delays the switch to a view while its checkpoint lies inside an append.
-	WholeAppends bool
 
 	steppedAt, absentSince time.Time
 	watched                watch
@@ -210,7 +208,7 @@ func (s *Switcher) switchIfCaughtUp(ctx context.Context, pool *pgxpool.Pool, act
 		}
 		w.goalAt = time.Now()
 	}
-	if ok, err := s.ready(ctx, pool, next, w.goal); !ok {
+	if ok, err := ready(ctx, pool, next, w.goal); !ok {
 		return time.Since(w.goalAt) < maxLag, err
 	}
 	// Building indexes can take long, so do it before the active version is paused.
@@ -246,8 +244,8 @@ func reached(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool
 }
 
 // ready reports whether b has reached goal, and readers may see it at its checkpoint.
-func (s *Switcher) ready(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool, error) {
-	if ok, err := reached(ctx, db, b, goal); !ok || !s.WholeAppends || !b.IsView() || b.Segments != 1 {
+func ready(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool, error) {
+	if ok, err := reached(ctx, db, b, goal); !ok || !b.IsView() || b.Segments != 1 {
 		return ok, err
 	}
 	cut, err := registry.ReadCut(ctx, db, b.Ref)

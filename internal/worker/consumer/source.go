@@ -3,12 +3,10 @@ package consumer
 import (
 	"context"
 	"sort"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
@@ -84,36 +82,22 @@ type KeyReader interface {
 
 // UpTo returns s as a log that ends at a position.
 func UpTo(s Source, end eventstore.Position) Source {
-	return boundedSource{Source: s, end: end}.withKeys()
-}
-
-// UpToRising is [UpTo] for an end that can rise. A reader that has reached it polls end, which must be cheap.
-func UpToRising(s Source, end func() eventstore.Position) Source {
-	return boundedSource{Source: s, rising: end}.withKeys()
-}
-
-const risingPoll = 20 * time.Millisecond
-
-func (s boundedSource) withKeys() Source {
-	if keys, ok := s.Source.(KeyReader); ok { // needs no bound, because it reads only up to the checkpoint
+	bounded := boundedSource{s, end}
+	if keys, ok := s.(KeyReader); ok { // needs no bound, because it reads only up to the checkpoint
 		return struct {
 			boundedSource
 			KeyReader
-		}{s, keys}
+		}{bounded, keys}
 	}
-	return s
+	return bounded
 }
 
 type boundedSource struct {
 	Source
-	end    eventstore.Position
-	rising func() eventstore.Position // replaces end unless it is nil
+	end eventstore.Position
 }
 
-func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
-	if s.rising != nil {
-		s.end = s.rising()
-	}
+func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	if !after.Before(s.end) {
 		return protocol.Page{Through: after}, nil
 	}
@@ -127,12 +111,6 @@ func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, 
 }
 
 func (s boundedSource) Wait(ctx context.Context, after eventstore.Position) error {
-	for s.rising != nil {
-		s.end = s.rising()
-		if after.Before(s.end) || !backoff.Sleep(ctx, risingPoll) {
-			break
-		}
-	}
 	if after.Before(s.end) {
 		return s.Source.Wait(ctx, after)
 	}
@@ -142,9 +120,6 @@ func (s boundedSource) Wait(ctx context.Context, after eventstore.Position) erro
 
 // BetweenAppends lets a reader reach the end, wherever that is.
 func (s boundedSource) BetweenAppends(p eventstore.Position) bool {
-	if s.rising != nil {
-		s.end = s.rising()
-	}
 	return p == s.end || betweenAppends(s.Source, p)
 }
 

@@ -43,7 +43,7 @@ func (p *page) read(ctx context.Context, s *Scan) (err error) {
 	if p.filtered {
 		filter = p.types
 	}
-	p.block, err = s.Source.ReadBlock(ctx, p.after, s.End, filter, p.needs, p.limit)
+	p.block, err = s.Source.ReadBlock(ctx, p.after, eventlog.Unbounded, filter, p.needs, p.limit)
 	if err == nil && p.block.Personal && p.needs&eventlog.NeedsID == 0 {
 		p.needs |= eventlog.NeedsID
 		return p.read(ctx, s)

@@ -50,8 +50,6 @@ type Source interface {
 // Scan shares pages between its riders. It has no goroutine of its own, and is safe for concurrent use.
 type Scan struct {
 	Source Source
-	// End is the last position that riders may get.
-	End int64
 	// Batch is the number of events that a rider folds at a time.
 	Batch int
 

@@ -57,7 +57,7 @@ func (l *fakeLog) ReadBlock(ctx context.Context, after, upTo int64, types []stri
 }
 
 func newScan(log *fakeLog, batch int) *Scan {
-	return &Scan{Source: log, End: eventlog.Unbounded, Batch: batch}
+	return &Scan{Source: log, Batch: batch}
 }
 
 // ride takes r to the end of the log, and checks that it gets exactly its events. Each page costs it some work.
