@@ -79,11 +79,16 @@ type optionalState[T any] struct {
 func TestOmittedStateFieldSuggestsARenameIfTheValueFits(t *testing.T) {
 	data, err := eventstore.Msgpack.Marshal(bonusState{1, 2})
 	livetest.Check(t, err)
-	for want, rewrite := range map[stored.Evidence]func(*testing.T, []byte) ([]byte, error){
-		stored.Weak: rewriteAs[optionalState[string]], stored.Plausible: rewriteAs[optionalState[int]], stored.Strong: rewriteAs[sumState],
+	for name, c := range map[string]struct {
+		rewrite func(*testing.T, []byte) ([]byte, error)
+		want    stored.Evidence
+	}{
+		"omitted, of another type": {rewriteAs[optionalState[string]], stored.Weak},
+		"omitted, of its type":     {rewriteAs[optionalState[int]], stored.Strong},
+		"always written":           {rewriteAs[sumState], stored.Strong},
 	} {
-		if _, err := rewrite(t, data); stored.EvidenceOf(err) != want {
-			t.Errorf("evidence %d, want %d: %v", stored.EvidenceOf(err), want, err)
+		if _, err := c.rewrite(t, data); stored.EvidenceOf(err) != c.want {
+			t.Errorf("%s: evidence %d, want %d: %v", name, stored.EvidenceOf(err), c.want, err)
 		}
 	}
 }

@@ -8,11 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -164,30 +163,20 @@ func (w *torture) awaitReceived(before map[string]outbox.Stats, events int64, la
 // awaitPublished waits until the relays have published every message.
 func (w *torture) awaitPublished() {
 	w.t.Helper()
-	relay, err := delivery.NewRelay(w.pool, w.store.Outbox(), unusedPublisher{}, delivery.Config{}) // used only to read the lag
-	if err != nil {
-		w.t.Fatal(err)
-	}
 	ctx, cancel := context.WithTimeout(w.t.Context(), catchUpTimeout)
 	defer cancel()
 	for {
-		lag, err := relay.Lag(ctx)
-		if err == nil && lag.Behind == 0 {
+		progress.Refresh(ctx, w.pool, "daybook", "outbox-relay")
+		relays, err := progress.Read(ctx, w.pool, progress.Query{Schema: "daybook", Names: []string{"outbox-relay"}, Version: 2})
+		head, headErr := w.store.Outbox().SafeHead(ctx)
+		if err = errors.Join(err, headErr); err == nil && len(relays) == 1 && relays[0].Slowest().Checkpoint >= head.Ordinal() {
 			return
 		}
 		if !sleep(ctx, 20*time.Millisecond) {
-			w.t.Fatalf("the relays did not finish within %v: %+v, %v", catchUpTimeout, lag, err)
+			w.t.Fatalf("the relays did not finish within %v: %+v, %v", catchUpTimeout, relays, err)
 		}
 	}
 }
-
-// unusedPublisher is the publisher of a relay that never runs.
-type unusedPublisher struct{}
-
-func (unusedPublisher) Publish(string, ...*message.Message) error {
-	return errors.New("brokertest: this relay does not run")
-}
-func (unusedPublisher) Close() error { return nil }
 
 func queryModel[T any](ctx context.Context, w *torture, m model, sql string) (v T, err error) {
 	err = w.pool.QueryRow(ctx, m.sql(sql)).Scan(&v)

@@ -2,7 +2,6 @@ package sqlqueue
 
 import (
 	"context"
-	"log/slog"
 
 	"github.com/jackc/pgx/v5"
 
@@ -36,14 +35,3 @@ func (d *driver) OpenGrants(ctx context.Context, topics []string) ([]finding.Fin
 }
 
 const queueTablesSQL = `SELECT $1::text, oid FROM pg_class WHERE relname LIKE 'watermill\_%' AND relkind IN ('r', 'p') AND pg_table_is_visible(oid)`
-
-// warnOfOpenGrants follows the creation of tables. A program without an App has no other audit.
-func (d *driver) warnOfOpenGrants(ctx context.Context) {
-	if d.warnedOfGrants.Load() {
-		return
-	}
-	found, _ := d.OpenGrants(ctx, nil) // a failed audit must not stop a message
-	if len(found) > 0 && !d.warnedOfGrants.Swap(true) {
-		finding.Log(slog.Default(), found[0])
-	}
-}

@@ -24,7 +24,6 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
@@ -86,8 +85,6 @@ type driver struct {
 	cfg     Config
 	readers *pgxpool.Pool // separate, because a subscriber holds a connection while it waits for an acknowledgement
 	checks  broker.Checks
-
-	warnedOfGrants atomic.Bool
 
 	lifetime   context.Context // of all connections
 	disconnect context.CancelFunc
@@ -155,7 +152,6 @@ func (d *driver) ensureTables(ctx context.Context, topic string) (string, error)
 		return "", fmt.Errorf("create tables: %w", err)
 	}
 	d.known.Store(topic, name)
-	d.warnOfOpenGrants(ctx)
 	return name, nil
 }
 

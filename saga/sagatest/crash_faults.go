@@ -31,7 +31,6 @@ type faultySender struct {
 
 var (
 	_ sagamanager.Sender    = (*faultySender)(nil)
-	_ flow.EffectChecker    = (*faultySender)(nil)
 	_ runtime.StagingSender = (*faultySender)(nil)
 	_ runtime.StagingSender = (*dispatch.SagaSender)(nil)
 )

@@ -194,7 +194,7 @@ func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 	if err != nil {
 		return err
 	}
-	defer func() { r.localSteps.Add(m.Stats()[0].Local) }()
+	defer func() { r.localSteps.Add(m.Totals(runtime.Local)[0]) }()
 	return m.Run(ctx)
 }
 

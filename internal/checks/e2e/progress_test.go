@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -144,11 +143,6 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 		agrees("projection.Lag", l.Projection, l.Version, standing{l.Applied.Ordinal(), int64(l.Parked), l.Owner, l.Behind > 0 && l.Age > 0})
 	}
 
-	relay, err := delivery.NewRelay(pool, livetest.Engine(store).Outbox(), broker, delivery.Config{})
-	livetest.Check(t, err)
-	lag, err := relay.Lag(ctx)
-	livetest.Check(t, err)
-	agrees("outbox.Lag", "outbox-relay", 2, standing{lag.Cursor.Ordinal(), 0, lag.Owner, lag.Behind > 0 && lag.Age > 0})
 	if !slices.ContainsFunc(store.Health(ctx).Parts, func(h eventstore.Health) bool {
 		return h.Component == "relay" && h.Ready && strings.Contains(h.Reason, "the oldest unsent message has waited")
 	}) {

@@ -102,7 +102,6 @@ type Dispatcher struct {
 	slots           chan struct{}                               // limits the calls of the bus, including abandoned ones
 	calls           service.Guard[callLabel]
 	lifecycle       service.Lifecycle
-	lacksIdempotent atomic.Bool
 	tenants         tenantsql.Gate
 
 	table     queue.Table
@@ -135,23 +134,18 @@ const maxHung = 64
 // and returns all errors joined. It does not access the database. pool must connect to the store that source reads. All
 // running components that are created from pool share one bounded set of connections.
 //
-// b must use [bus.Idempotent] with the same store. Without that middleware, a command that succeeds or is refused still
-// takes effect once, but an expired or failed command may take effect later, and Health reports the mistake.
+// b must use [bus.Idempotent] with the same store.
 //
 // The idempotency key covers a handler's one call of Repository.Handle or aggregate.Transact. Its other writes to the
 // store get derived keys, as do those of a type that is declared [bus.WithoutKey]. Anything else may be repeated.
 func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*Dispatcher, error) {
 	f := service.ConfigErrors{Prefix: "commands: new dispatcher: "}
-	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	switch {
-	case source == nil:
-		f.Addf("source is nil: pass commands.Local(store.Outbox()) or an outbox.Subscription")
 	case source.Carries() != registry.TopicSource(commands.Topic):
-		f.Addf("the source carries %q: subscribe to topic %q, without CatchUp", source.Carries(), commands.Topic)
+		f.Addf("the source carries %q: subscribe to topic %q", source.Carries(), commands.Topic)
 	case source.StartsAt() != outbox.AtBeginning:
 		f.Addf("the source starts at the head, and would skip earlier commands: leave StartAt unset")
 	}
-	f.Require(b != nil, "the bus is nil: pass the result of bus.New")
 	err := cfg.validate()
 	f.Require(err == nil, "%w", err)
 	if err := f.Err(); err != nil {
@@ -240,10 +234,9 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 }
 
 // Health returns the dispatcher's state in this process, without accessing the database. The dispatcher is not ready if
-// it is waiting for the database, has stopped, has too many hung handlers, or has found that the bus lacks
-// [bus.Idempotent]. A dispatcher without the lease is ready and in state "standby", even while it runs waiting
-// commands. The dispatcher with the lease is ready and in state "degraded" while commands are being retried, wait
-// for a handler, or have an open circuit breaker.
+// it is waiting for the database, has stopped, or has too many hung handlers. A dispatcher without the lease is ready
+// and in state "standby", even while it runs waiting commands. The dispatcher with the lease is ready and in state
+// "degraded" while commands are being retried, wait for a handler, or have an open circuit breaker.
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	if !d.lifecycle.Running() {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
@@ -265,9 +258,6 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 		h.Reason = service.DescribeHung(hung)
 		h.Ready = h.Ready && len(hung) < maxHung
 	}
-	if d.lacksIdempotent.Load() {
-		h.Ready, h.Reason = false, noIdempotent
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.waiting > 0 {
@@ -281,9 +271,6 @@ func (d *Dispatcher) obstacle() (since time.Time, err error) {
 	if hung := d.calls.Hung(); len(hung) >= maxHung {
 		return since, report.Mark(errors.New(service.DescribeHung(hung)), report.HungHandler, "")
 	}
-	if d.lacksIdempotent.Load() {
-		return since, report.Mark(errors.New(noIdempotent), report.Other, "")
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.waiting == 0 {
@@ -292,8 +279,6 @@ func (d *Dispatcher) obstacle() (since time.Time, err error) {
 	cause, object := report.Classify(d.outageErr, report.Other)
 	return d.outageSince, report.Mark(d.outageErr, cause, object)
 }
-
-const noIdempotent = "the bus has no bus.Idempotent: expired or failed commands may still take effect: pass that middleware to bus.New"
 
 // ShutdownError reports handlers that ignored the end of their context and are still running after Run has returned.
 // The dispatcher's lease is released. If such a handler commits later, the next dispatcher finds the outcome under the
@@ -315,7 +300,7 @@ func (e *ShutdownError) Error() string {
 //	Missing string // the first missing table
 type NotInstalledError = outbox.NotInstalledError
 
-// Source supplies a dispatcher with commands. It is either [Local] or an [*delivery.Subscription] to [commands.Topic].
+// Source supplies a dispatcher with commands. It is either [Local] or a [*delivery.Subscription] to [commands.Topic].
 type Source interface {
 	consumer.Source
 	consumer.Beginner
@@ -333,8 +318,8 @@ const subscriberGroup = "dispatcher"
 // Local returns a source that reads commands directly from the outbox, without a relay or broker. Pass the result of a
 // separate call of store.Outbox() as rows.
 //
-// The alternative is an [delivery.Subscription] to [commands.Topic] that starts at the beginning and has no CatchUp. A program can
-// switch between the two at any restart without losing, repeating or reordering commands.
+// The alternative is a [delivery.Subscription] to [commands.Topic] that starts at the beginning and has no CatchUp. A
+// program can switch between the two at any restart without losing, repeating or reordering commands.
 //
 // A relay publishes commands and the replies to sagas even if no process reads them from the broker. If the store has
 // no relay, a dispatcher with this source removes finished commands and consumed saga replies from the outbox. It stops
@@ -342,7 +327,7 @@ const subscriberGroup = "dispatcher"
 func Local(rows delivery.Rows) Source {
 	direct, err := delivery.NewDirect(rows, delivery.SubscriptionConfig{Topic: commands.Topic, Group: subscriberGroup})
 	if err != nil {
-		return nil // rows is nil, which NewDispatcher reports
+		panic(err) // the topic and the group are valid constants
 	}
 	return &localSource{direct, rows}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -161,44 +160,19 @@ func TestResultsReachOperationAndReply(t *testing.T) {
 
 func TestNewDispatcherRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
-	_, err := NewDispatcher(nil, Local(nil), nil, Config{Workers: -1, Attempts: -1, Timeout: -1, Lease: 1})
+	f := newFixture(t)
+	_, err := NewDispatcher(f.pool, Local(f.store.Outbox()), f.bus, Config{Workers: -1, Attempts: -1, Timeout: -1, Lease: 1})
 	if err == nil {
 		t.Fatal("NewDispatcher succeeded, want an error")
 	}
-	for _, part := range []string{"pool is nil", "source is nil", "bus is nil", "Config.Workers", "Config.Attempts", "Config.Timeout", "Config.Lease"} {
+	for _, part := range []string{"Config.Workers", "Config.Attempts", "Config.Timeout", "Config.Lease"} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%v\ndoes not name %s", err, part)
 		}
 	}
 }
 
-// Without bus.Idempotent, commands still take effect once, and Health reports the missing middleware.
-func TestHealthReportsMissingIdempotent(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t)
-	b := buses.New(buses.Config{})
-	bus.HandleAggregate(b, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
-	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := b.Encode(add{"a", 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 2 {
-		f.inTx(func(tx pgx.Tx) error { return commands.Enqueue(t.Context(), tx, c) })
-	}
-	last := f.send(add{"a", 2})
-	f.start(d)
-	f.awaitState(last, bus.OperationDone)
-	f.wantNumbers("a", 2)
-	if h := d.Health(t.Context()); h.Ready || h.Reason != noIdempotent {
-		t.Errorf("got health %+v, want not ready because bus.Idempotent is missing", h)
-	}
-}
-
-// A handler that ignores its idempotency key fails its command. That must not be mistaken for a missing middleware.
+// A handler that ignores its idempotency key fails its command.
 func TestHandlerThatIgnoresKeyFails(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -211,7 +185,4 @@ func TestHandlerThatIgnoresKeyFails(t *testing.T) {
 		t.Errorf("got code %q (%s), want CodeKeyUnused", o.Code, o.Reason)
 	}
 	f.awaitState(f.send(add{"a", 1}), bus.OperationDone)
-	if d.lacksIdempotent.Load() {
-		t.Error("the dispatcher wrongly reports that bus.Idempotent is missing")
-	}
 }

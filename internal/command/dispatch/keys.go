@@ -16,20 +16,13 @@ import (
 
 var aggregates = inner.Of(new(aggregate.Work))
 
-// dispatchWithKey dispatches a command with its idempotency key in the context. The handler's events are therefore
-// stored under the key even if the bus lacks bus.Idempotent.
-//
-// That middleware sets the same key itself, and also ensures that a command that finished without an effect never has
-// one. If a handler uses the key set here, the middleware is missing, which is logged and reported by Health.
+// dispatchWithKey dispatches a command with its idempotency key, its identity and its fence in the context.
 func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command, fence keydetail.Fence) (bus.Reply, error) {
 	request := append(append([]byte(c.Type), 0), c.Data...)
 	ctx = aggregates.ContextWithIdempotencyKey(ctx, wire.KeyOf(c), aggregate.InScope(wire.ScopeOf(c)), aggregate.ForRequest(request))
 	var effect refusals.Effect
 	ctx = keydetail.WithQueued(ctx, keydetail.Queued{Type: c.Type, Identity: d.identityOf(c), Effect: &effect}, fence)
 	reply, err := d.bus.Dispatch(ctx, c)
-	if aggregates.KeyUsed(ctx) && !d.lacksIdempotent.Swap(true) {
-		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)
-	}
 	return reply, withEffect(reply, err, effect)
 }
 

@@ -17,16 +17,12 @@ import (
 )
 
 // HandleCalls registers the functions that saga definitions declare with saga.Call and saga.CallOn as handlers on b.
-// Call it once per definition, for the bus of the saga manager and for that of the dispatcher. App.Sagas does this
-// itself.
+// Call it once per definition, for the bus of the saga manager and for that of the dispatcher.
 //
 // Each function handles a command type such as "saga.checkout.v1.charge", and passes through the middleware of b.
 func HandleCalls[D flow.Definition](b *bus.Bus, definitions ...D) error {
 	var errs []error
-	for n, d := range definitions {
-		if b == nil || any(d) == nil {
-			return fmt.Errorf("commands: handle calls: the bus or definition %d is nil: pass the results of bus.New and saga.Define", n+1)
-		}
+	for _, d := range definitions {
 		parts, err := flow.PartsOf(d)
 		errs = append(errs, err)
 		for _, call := range parts.Calls {

@@ -9,9 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
-var _ flow.ResultChecker = (*SagaSender)(nil)
-
-// ResultOf returns the type of the result that the commands of a Go type declare, or nil. saga.NewManager calls it for
+// ResultOf returns the type of the result that the commands of a Go type declare, or nil. The manager calls it for
 // every step that folds the result of its command.
 func (s *SagaSender) ResultOf(payload reflect.Type) reflect.Type {
 	for name, chain := range inner.Of(s.bus).StoredTypes() {

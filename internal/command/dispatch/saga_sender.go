@@ -54,19 +54,12 @@ type SagaSender struct {
 var (
 	_ flow.CommandChecker  = (*SagaSender)(nil)
 	_ flow.StoreIdentifier = (*SagaSender)(nil)
-	_ flow.EffectChecker   = (*SagaSender)(nil)
 )
 
 // ForSagas returns the sender for a saga manager. b encodes the commands, so register every type that the sagas send
 // before creating the manager. The dispatcher may run in another process. Pass the result of a separate call of
-// store.Outbox() as rows. ForSagas panics if b or rows is nil.
+// store.Outbox() as rows.
 func ForSagas(b *bus.Bus, rows delivery.Rows) *SagaSender {
-	switch {
-	case b == nil:
-		panic("commands: for sagas: the bus is nil: pass the result of bus.New")
-	case rows == nil:
-		panic("commands: for sagas: rows is nil: pass store.Outbox()")
-	}
 	return &SagaSender{bus: b, rows: rows}
 }
 
@@ -97,11 +90,11 @@ func (s *SagaSender) Prepare(ctx context.Context, to string, payload any) (_ flo
 }
 
 // Knows returns nil if the bus has a handler for the payload type, and a [*bus.UnknownCommandError] otherwise.
-// saga.NewManager calls it for every command type that its definitions declare.
+// The manager calls it for every command type that its definitions declare.
 func (s *SagaSender) Knows(payload reflect.Type) error { return inner.Of(s.bus).Knows(payload) }
 
 // Undeclared returns the wire names of the types that have a handler of their own and lack [bus.CallsOut], by Go type.
-// saga.NewManager refuses the definitions that can send one.
+// The manager refuses the definitions that can send one.
 func (s *SagaSender) Undeclared() map[reflect.Type]string {
 	return inner.Of(s.bus).Undeclared()
 }

@@ -3,7 +3,6 @@ package dispatch
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -245,16 +244,6 @@ func TestSagaSender(t *testing.T) {
 	})
 	if _, _, err := f.sender.Replies(strings.Repeat("x", 300)); err == nil {
 		t.Error("Replies accepted a saga name that is too long")
-	}
-	for _, construct := range []func(){func() { ForSagas(nil, f.store.Outbox()) }, func() { ForSagas(f.bus, nil) }} {
-		func() {
-			defer func() {
-				if text := fmt.Sprint(recover()); !strings.Contains(text, "is nil: pass") {
-					t.Errorf("panicked with %q", text)
-				}
-			}()
-			construct()
-		}()
 	}
 	for _, e := range []eventstore.RecordedEvent{
 		{}, {EventData: eventstore.EventData{Type: commands.ReplyType, Metadata: eventstore.Metadata{CausationID: uuid.NewString()}, Data: replyData(t, "odd")}},

@@ -168,7 +168,7 @@ func (d *Dispatcher) settleByKey(ctx context.Context, c bus.Command, res result)
 		return settlement{result: found, ok: true, stored: true}
 	case err == nil: // the command expired earlier, or its outcome is no longer stored
 		return settlement{result: res, ok: true, stored: true}
-	case expired: // no bus.Idempotent, or no key
+	case expired: // the command has no key
 		return settlement{result: res, ok: true}
 	}
 	return settlement{err: err}

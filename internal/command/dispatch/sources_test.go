@@ -102,9 +102,8 @@ func TestNewDispatcherRejectsLossySources(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	for name, cfg := range map[string]delivery.SubscriptionConfig{
-		"another topic":   {Topic: "orders", Group: "g"},
-		"without CatchUp": {Topic: commands.Topic, Group: "g", CatchUp: f.store.Log()},
-		"StartAt":         {Topic: commands.Topic, Group: "g", StartAt: outbox.AtHead},
+		"another topic": {Topic: "orders", Group: "g"},
+		"StartAt":       {Topic: commands.Topic, Group: "g", StartAt: outbox.AtHead},
 	} {
 		s, err := delivery.NewDirect(f.store.Outbox(), cfg)
 		if err != nil {

@@ -53,10 +53,8 @@ func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data 
 			case name != f.Name: // an alias
 			case members[name] != nil:
 				e.findAbsent(codec, fieldType, members[name])
-			case !f.Omit:
+			case !f.Omit, couldHold(codec, fieldType, unknown):
 				evidence = Strong
-			case couldHold(codec, fieldType, unknown):
-				evidence = Plausible
 			default:
 				evidence = Weak
 			}

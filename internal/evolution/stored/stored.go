@@ -61,9 +61,8 @@ type Evidence int
 
 // The grades of evidence.
 const (
-	Weak      Evidence = iota + 1 // the payload lacks no field of the Go type, except omitempty fields
-	Plausible                     // the payload lacks an omitempty field that could hold the unknown value
-	Strong                        // the payload lacks a field that is always written, or has an older version
+	Weak   Evidence = iota + 1 // the payload lacks no field of the Go type, except omitempty fields
+	Strong                     // the payload lacks a field that is always written or could hold the unknown value, or has an older version
 )
 
 // EvidenceOf returns the evidence of a [*MisreadError], and 0 for other errors.

@@ -85,7 +85,7 @@ func TestDirect(t *testing.T) {
 	if fmt.Sprint(got) != "[1 2 3 1]" {
 		t.Errorf("got %v, want [1 2 3 1]", got)
 	}
-	if _, err := NewDirect(nil, SubscriptionConfig{}); err == nil {
-		t.Error("NewDirect accepted missing rows, topic and group")
+	if _, err := NewDirect(w.store.Outbox(), SubscriptionConfig{}); err == nil {
+		t.Error("NewDirect accepted a missing topic")
 	}
 }

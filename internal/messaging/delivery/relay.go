@@ -116,9 +116,6 @@ type segment struct {
 // publisher after Run has returned.
 func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Config) (*Relay, error) {
 	f := &service.ConfigErrors{Prefix: "outbox: new relay: "}
-	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
-	f.Require(rows != nil, "rows is nil: pass the store's Outbox")
-	f.Require(publisher != nil, "publisher is nil: pass a Watermill publisher")
 	cfg.validate(f)
 	if err := f.Err(); err != nil {
 		return nil, err
@@ -238,4 +235,15 @@ func (r *Relay) cleanOnce(ctx context.Context) error {
 			"topic", l.Topic, "group", l.Group, "consumer", l.Consumer, "version", l.Version, "floor", l.Floor, "oldest", l.Oldest)
 	}
 	return err
+}
+
+// checkInstalled returns a [*outbox.NotInstalledError] if an outbox table is missing.
+func (r *Relay) checkInstalled(ctx context.Context, db *pgxpool.Pool) error {
+	switch missing, err := pgsql.MissingTable(ctx, db, r.ref.Store, "consumers", "outbox_tails", "subscribers"); {
+	case err != nil:
+		return fmt.Errorf("outbox: check the tables: %w", err)
+	case missing != "":
+		return &outbox.NotInstalledError{Schema: r.ref.Store, Missing: "table " + missing}
+	}
+	return nil
 }

@@ -2,13 +2,11 @@ package delivery
 
 import (
 	"errors"
-	"reflect"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -65,41 +63,6 @@ func TestRelayWatchdogDefaultLimit(t *testing.T) {
 	t.Parallel()
 	if limit := (Config{}).withDefaults().slowCallLimit; limit != 5*time.Second {
 		t.Errorf("got limit %v, want 5s", limit)
-	}
-}
-
-// Lag works before any relay has run.
-func TestRelayLagBeforeTheFirstRun(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	w := newRelayFixture(t)
-	r := w.relay(&recordingBroker{}, Config{})
-	lag, err := r.Lag(t.Context())
-	if err != nil || !reflect.DeepEqual(lag, Lag{State: "not started"}) {
-		t.Errorf("empty store: got %+v, %v", lag, err)
-	}
-	w.send(3, "t", 0)
-	lag, err = r.Lag(t.Context())
-	if err != nil || lag.State != "not started" || lag.Owner != "" || !lag.Cursor.IsZero() || lag.Head != eventstore.PositionAt(3) || lag.Behind != 3 || lag.Age <= 0 {
-		t.Errorf("three unpublished messages: got %+v, %v", lag, err)
-	}
-	w.start(r)
-	w.waitPublished()
-	if lag, err := r.Lag(t.Context()); err != nil || lag.State != "running" || lag.Cursor != eventstore.PositionAt(3) || lag.Behind != 0 || lag.Age != 0 {
-		t.Errorf("running relay: got %+v, %v", lag, err)
-	}
-}
-
-func TestRelayLagWithoutTables(t *testing.T) {
-	t.Parallel()
-	w := newRelayFixture(t)
-	for _, table := range []string{"outbox_tails", "consumers"} {
-		w.exec("ALTER TABLE daybook." + table + " RENAME TO away")
-		var missing *outbox.NotInstalledError
-		if _, err := w.relay(&recordingBroker{}, Config{}).Lag(t.Context()); !errors.As(err, &missing) || missing.Missing != "table "+table {
-			t.Errorf("without %s: %v", table, err)
-		}
-		w.exec("ALTER TABLE daybook.away RENAME TO " + table)
 	}
 }
 

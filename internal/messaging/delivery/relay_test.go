@@ -185,17 +185,11 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 			if h.State != "waiting" || h.Since.IsZero() {
 				t.Errorf("got health %+v, want waiting", h)
 			}
-			if lag, err := r.Lag(t.Context()); err != nil || lag.Behind < 1 || lag.Age <= 0 || lag.Owner == "" || lag.Head.Ordinal() != position {
-				t.Errorf("lag during the outage: got %+v, %v", lag, err)
-			}
 			recovering.Store(true)
 			w.waitPublished()
 			livetest.Eventually(t, "health is ready", func() bool { return r.Health(t.Context()).Ready })
 			if n := checkChains(t, b.all()); n != 2 {
 				t.Errorf("%d messages arrived, want 2", n)
-			}
-			if lag, err := r.Lag(t.Context()); err != nil || lag.Behind != 0 || lag.Age != 0 || lag.Cursor != lag.Head {
-				t.Errorf("lag after the outage: got %+v, %v", lag, err)
 			}
 			if text := lines.String(); strings.Contains(text, "payload-secret") || !strings.Contains(text, "waits for the broker") {
 				t.Errorf("want a log with the outage and without the payload, got:\n%s", text)
@@ -424,7 +418,7 @@ func TestRelayConfig(t *testing.T) {
 		Lease: 1, BatchSize: -1, Lanes: -1, HeadEvery: -1, Retention: -1, CleanEvery: -1,
 	})
 	for _, want := range []string{
-		"pool is nil", "rows is nil", "publisher is nil", "Config.Lease", "Config.BatchSize", "Config.Lanes", "Config.HeadEvery",
+		"Config.Lease", "Config.BatchSize", "Config.Lanes", "Config.HeadEvery",
 		"Config.Retention", "Config.CleanEvery",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -438,9 +432,6 @@ func TestRelayWithoutTables(t *testing.T) {
 	w := newRelayFixture(t)
 	r := w.relay(&recordingBroker{}, Config{})
 	var missing *outbox.NotInstalledError
-	if lag, err := r.Lag(t.Context()); err != nil || lag.State != "not started" || !lag.Cursor.IsZero() {
-		t.Errorf("the lag before any relay has run: %+v, %v", lag, err)
-	}
 	w.exec("DROP TABLE daybook.outbox_tails")
 	if err := r.Run(t.Context()); !errors.As(err, &missing) || missing.Missing != "table outbox_tails" {
 		t.Errorf("Run returned %v, want a NotInstalledError", err)

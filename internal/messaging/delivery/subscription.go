@@ -111,7 +111,6 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	f.Require(cfg.StartAt == outbox.AtBeginning || cfg.StartAt == outbox.AtHead, "SubscriptionConfig.StartAt: %d: use AtBeginning or AtHead", cfg.StartAt)
 	service.InRange(f, "SubscriptionConfig.Buffer", cfg.Buffer, 1, maxBuffer, defaultBuffer)
 	service.NonNegative(f, "SubscriptionConfig.Silence", cfg.Silence, defaultSilence)
-	f.Require(rows != nil, "rows is nil: pass store.Outbox()")
 	if err := f.Err(); err != nil {
 		return nil, err
 	}

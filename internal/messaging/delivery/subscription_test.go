@@ -396,7 +396,7 @@ func TestSlowConsumerDoesNotDelayOthers(t *testing.T) {
 func TestSubscriptionConfig(t *testing.T) {
 	t.Parallel()
 	_, err := NewSubscription(nil, nil, SubscriptionConfig{Topic: "a\nb", StartAt: 7, Buffer: -1, Silence: -1})
-	for _, part := range []string{"rows is nil", "subscriber is nil", "opic", "Group", "StartAt", "Buffer", "Silence"} {
+	for _, part := range []string{"subscriber is nil", "opic", "Group", "StartAt", "Buffer", "Silence"} {
 		if err == nil || !strings.Contains(err.Error(), part) {
 			t.Errorf("the error lacks %q: %v", part, err)
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -59,25 +58,19 @@ func (w Worker) narrowest(ctx context.Context) (string, error) {
 }
 
 // readsLog reports whether the view applies the log of its own store, in which streams can be looked up. A topic has
-// other messages. A Runner can also be given the log of another store, so readsLog compares one event.
+// other messages.
 func (w Worker) readsLog(ctx context.Context) (bool, error) {
 	if w.Build.IsInline() {
 		return true, nil
 	}
 	var source string
-	var position int64
-	var id string
 	err := w.Pool.Work.QueryRow(ctx, w.sql(`
-SELECT c.source, e.position, e.id::text FROM (`+registry.InputSQL+`) c, `+eventlog.LatestSQL("e.position, e.id", "$3", "1")+` e`),
-		w.Build.Name, w.Build.Version, w.Build.Checkpoint).Scan(&source, &position, &id)
+SELECT c.source FROM (`+registry.InputSQL+`) c, `+eventlog.LatestSQL("e.position", "$3", "1")+` e`),
+		w.Build.Name, w.Build.Version, w.Build.Checkpoint).Scan(&source)
 	if errors.Is(err, pgx.ErrNoRows) { // the view has applied none of the log's events
 		return false, nil
 	}
-	if err != nil || source != "" {
-		return false, err
-	}
-	page, err := w.Source.ReadPage(ctx, eventstore.PositionAt(position-1), eventstore.Filter{}, 1)
-	return len(page.Events) > 0 && page.Events[0].ID.String() == id, err
+	return err == nil && source == "", err
 }
 
 // streamScope returns the narrowest scope that has all rows that the events of the stored streams can change.

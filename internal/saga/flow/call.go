@@ -70,12 +70,6 @@ func EncodeResult(result any) (encoded CallResult) {
 	return encoded
 }
 
-// ResultChecker is implemented by a saga.Sender that can tell at start-up which result a command declares.
-type ResultChecker interface {
-	// ResultOf returns the type of that result, or nil.
-	ResultOf(payload reflect.Type) reflect.Type
-}
-
 // CallRequest is the payload that a machine passes to [Preparer.Prepare] for a [Call].
 type CallRequest struct {
 	Type        string

@@ -61,6 +61,5 @@ func (sg *Saga) cleanPage(ctx context.Context, conn *pgxpool.Conn) (more bool, _
 		return false, err
 	}
 	sg.logDrops(t.drops)
-	sg.totals[Cleaned].Add(int64(removed))
 	return removed == cleanLimit || expired == cleanLimit, nil
 }

@@ -337,7 +337,6 @@ func (p *eventPlan) predatesRun(routed *routedEvent, inst *instance, seen map[st
 // start starts a run. If a run is active, or was active at the event's position, the event goes to the last run instead.
 func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, in input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
 	if p.IsCleaned(routed.event.Position.Ordinal()) {
-		p.counts[Ignored]++
 		return nil
 	}
 	last := p.latest[rt.startKey]

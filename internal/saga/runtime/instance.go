@@ -131,7 +131,6 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, in input
 	keepSalt(inst.state)
 	inst.Header = *inst.state
 	t.instances[inst.ID], t.latest[key] = inst, inst
-	t.counts[Started]++
 	t.record(inst, in, fx)
 	t.describeSpan(span, inst, in, fx)
 	return nil
@@ -215,9 +214,7 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 		source = fx.Result
 	}
 	t.warnOfCopies(source, inst.state.Data, fx.Commands)
-	t.counts[Reactions]++
 	t.results = append(t.results, fx.Ended...)
-	t.counts[Ignored] += int64(fx.Ignored)
 	for _, stray := range fx.Strays {
 		t.drops = append(t.drops, drop{t.dropKind(flow.AnswerStray, stray.Type), inst.Key, stray.Event})
 	}

@@ -107,11 +107,8 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) err
 		if p.unsent[s.ID] {
 			delete(p.unsent, s.ID)
 			p.sends = append(p.sends, s)
-		} else {
-			p.counts[Ignored]++
 		}
 	}
-	p.counts[Reactions] += int64(len(p.sends))
 	p.cfg.Probe("reacted")
 	p.refuseFrozen(last)
 	return p.enqueue(ctx, tx)

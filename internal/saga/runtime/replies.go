@@ -84,7 +84,6 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		isResult := r.State.Replaces(flow.ReplyState(o.State)) && !(r.Late() && r.State == flow.ReplyFailed)
 		switch {
 		case !sent, !isResult && !r.Late(): // the command was cleaned up with its instance, or the reply is a duplicate
-			p.counts[Ignored]++
 			continue
 		case isResult:
 			o.State = string(r.State)

@@ -35,11 +35,16 @@ type Config struct {
 	Accept                       []string
 }
 
-// Sender has the methods of saga.Sender, which this package cannot import.
+// Sender sends the commands of sagas and reports their results. It must be safe for concurrent use.
 type Sender interface {
 	flow.Preparer
+	// Schema returns the PostgreSQL schema of the store, which holds both the commands and the saga tables.
 	Schema() string
+	// Enqueue adds the commands of one saga to tx, in one round trip. meta[i] is the metadata of commands[i]. A command
+	// may be enqueued more than once; the receiver deduplicates it by ID.
 	Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error
+	// Replies returns the source of a saga's command results, and a function that decodes its messages. A message that
+	// the function cannot decode becomes a dead letter.
 	Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error)
 }
 
@@ -164,28 +169,23 @@ func (sg *Saga) Wake() {
 	}
 }
 
-// Counter names a field of saga.Stats.
+// Counter names something that a saga counts. A transaction decides by its counts whom to wake.
 type Counter int
 
 // The counters.
 const (
-	Started Counter = iota
-	Ended
-	Reactions
-	Ignored
-	Held
-	Sent
-	Local
+	Held  Counter = iota // inputs that were stored for later
+	Sent                 // commands
+	Local                // commands that ran as local steps
 	TimersSet
 	TimersFired
-	TimersIgnored
-	TimersFailed
-	Stuck
-	Acted
-	Refused
-	Cleaned
-	Unmatched
-	counters // the number of counters
+	TimersIgnored // timers that were due, but no longer apply
+	TimersFailed  // timers that used up their attempts
+	Stuck         // times that an instance became stuck, or its reason changed
+	Acted         // items of plans
+	Refused       // items of plans that changed nothing
+	Unmatched     // events that have a reaction, but reached no instance
+	counters      // the number of counters
 )
 
 // Total returns a counter's value in this process.

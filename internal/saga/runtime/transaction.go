@@ -239,9 +239,6 @@ func (t *txn) save(inst *instance) error {
 		}
 	}
 	t.noteStuck(inst, inst.state.Stuck)
-	if !inst.Ended && inst.ended() {
-		t.counts[Ended]++
-	}
 	t.changes.AddHistory(&inst.Row, inst.history...)
 	return t.safely(func() error { return t.changes.Save(inst.Row, inst.machine, inst.state) })
 }

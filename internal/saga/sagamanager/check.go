@@ -72,14 +72,12 @@ func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Part
 				}
 			}
 		}
-		if sender, ok := sender.(flow.EffectChecker); ok && v.Machine != nil {
+		if v.Machine != nil {
 			c.checkEffects(sender.Undeclared())
 		}
-		if sender, ok := sender.(flow.ResultChecker); ok {
-			for _, s := range v.Sends {
-				if s.Result != nil {
-					c.checkDeclaredResult(s, sender.ResultOf(s.Payload))
-				}
+		for _, s := range v.Sends {
+			if s.Result != nil {
+				c.checkDeclaredResult(s, sender.ResultOf(s.Payload))
 			}
 		}
 		errs.Add(errors.Join(c.errs...))

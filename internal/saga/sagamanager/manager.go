@@ -41,7 +41,7 @@ type Manager struct {
 //
 // The source is the store's log or a subscription to its events. Without [saga.FromNow] or [saga.FromBeginning], a new saga
 // starts where the source does: at the first event, or at the head if the subscription says so. The sender is usually
-// the result of commands.ForSagas. A running manager shares a bounded set of connections with the other components
+// the result of dispatch.ForSagas. A running manager shares a bounded set of connections with the other components
 // created from pool.
 //
 // You may pass several versions of a saga. New instances use the highest, and existing instances keep their own. The
@@ -49,9 +49,6 @@ type Manager struct {
 // the state that it stored.
 func New(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitions ...saga.Definition) (*Manager, error) {
 	configErrs := service.ConfigErrors{Prefix: "saga: new manager: "}
-	configErrs.Require(pool != nil, "pool is nil: pass the pool of the store's database")
-	configErrs.Require(source != nil, "source is nil: pass the store's Log, or an outbox.Subscription")
-	configErrs.Require(sender != nil, "sender is nil: pass the result of commands.ForSagas")
 	configErrs.Require(len(definitions) > 0, "there are no definitions: pass at least one")
 	settings := cfg.resolve(&configErrs)
 	names, versions := groupByName(&configErrs, definitions)
@@ -166,41 +163,11 @@ func (m *Manager) Health(ctx context.Context) eventstore.Health {
 	return h
 }
 
-// Stats holds the counters of one saga in this process since its Manager was created.
-type Stats struct {
-	Saga string
-	// Started and Ended count instances. Reactions counts the events, replies and timers that were handled. Ignored
-	// counts the inputs that changed nothing, were duplicates or came too late. Held counts the inputs that were
-	// buffered because the instance was paused or this process lacks its version.
-	Started, Ended, Reactions, Ignored, Held int64
-	// Sent counts commands, including resent ones. Local counts those among them that ran as local steps; see
-	// Config.LocalBudget.
-	Sent, Local int64
-	// These count timers. A timer is ignored if its instance has ended, or if it was cancelled or set again. It has
-	// failed if it used up its attempts.
-	TimersSet, TimersFired, TimersIgnored, TimersFailed int64
-	// Stuck counts how often an instance became stuck, or its stuck reason or step changed. Each case is also logged,
-	// up to ten per second.
-	Stuck int64
-	// Acted counts the processed items of operator plans. Refused counts those among them that changed nothing.
-	Acted, Refused int64
-	// Cleaned counts the instances, or a reactor's commands, that were deleted after Config.KeepEnded.
-	Cleaned int64
-	// Unmatched counts the events that have a reaction but reached no instance: those that a [saga.React] has missed in the
-	// stream that started an instance, and those of Process.CancelOn whose key has none. They are logged like Stuck.
-	Unmatched int64
-}
-
-// Stats returns the counters of each saga, in the order in which the sagas were passed to [New].
-func (m *Manager) Stats() []Stats {
-	all := make([]Stats, len(m.sagas))
+// Totals returns the value of a counter in this process for each saga, in the order of the definitions.
+func (m *Manager) Totals(c runtime.Counter) []int64 {
+	totals := make([]int64, len(m.sagas))
 	for n, s := range m.sagas {
-		all[n] = Stats{
-			Saga: s.Store.Saga, Started: s.Total(runtime.Started), Ended: s.Total(runtime.Ended), Reactions: s.Total(runtime.Reactions), Ignored: s.Total(runtime.Ignored),
-			Held: s.Total(runtime.Held), Sent: s.Total(runtime.Sent), TimersSet: s.Total(runtime.TimersSet), TimersFired: s.Total(runtime.TimersFired),
-			TimersIgnored: s.Total(runtime.TimersIgnored), TimersFailed: s.Total(runtime.TimersFailed), Stuck: s.Total(runtime.Stuck), Acted: s.Total(runtime.Acted), Refused: s.Total(runtime.Refused),
-			Cleaned: s.Total(runtime.Cleaned), Local: s.Total(runtime.Local), Unmatched: s.Total(runtime.Unmatched),
-		}
+		totals[n] = s.Total(c)
 	}
-	return all
+	return totals
 }

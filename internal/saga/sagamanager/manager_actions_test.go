@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -111,9 +112,9 @@ func TestManagerExecutesPlans(t *testing.T) {
 	if got := w.awaitPlan(w.plan(flow.ActionAnswer, "complete", `{"type":"script.unknown","payload":{}}`, "a")); !strings.Contains(got, "script.unknown") {
 		t.Errorf("got plan result %s, want an error that names the unknown event type", got)
 	}
-	livetest.Eventually(t, "the commit is counted", func() bool { s := m.Stats()[0]; return s.Acted >= 7 && s.Refused >= 4 })
-	if s := m.Stats()[0]; s.Acted != 7 || s.Refused != 4 {
-		t.Errorf("got %d processed and %d refused items, want 7 and 4", s.Acted, s.Refused)
+	livetest.Eventually(t, "the commit is counted", func() bool { return m.Totals(runtime.Acted)[0] >= 7 && m.Totals(runtime.Refused)[0] >= 4 })
+	if acted, refused := m.Totals(runtime.Acted)[0], m.Totals(runtime.Refused)[0]; acted != 7 || refused != 4 {
+		t.Errorf("got %d items and %d refusals, want 7 and 4", acted, refused)
 	}
 }
 

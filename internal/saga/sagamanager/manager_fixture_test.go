@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -234,6 +235,10 @@ type fakeSender struct {
 func newFakeSender() *fakeSender { return &fakeSender{more: make(chan struct{})} }
 
 func (*fakeSender) Schema() string { return "daybook" }
+
+func (*fakeSender) Undeclared() map[reflect.Type]string { return nil }
+
+func (*fakeSender) ResultOf(reflect.Type) reflect.Type { return nil }
 
 func (*fakeSender) Prepare(_ context.Context, to string, payload any) (flow.Command, error) {
 	data, err := json.Marshal(payload)

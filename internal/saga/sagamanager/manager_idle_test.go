@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -155,7 +156,7 @@ func (w *scriptFixture) exercise(m *Manager, x, idle string, due int) {
 	w.awaitPlan(w.plan(flow.ActionRetry, "send two", "", x))
 	w.exec(`UPDATE daybook.timers SET due_at = clock_timestamp(), visible_at = clock_timestamp()
 WHERE queue = 'saga:script' AND name IN (SELECT length($1::text || i) || ':' || $1 || i || ':1:late' FROM generate_series(10, 9 + $2::int) i)`, idle, due)
-	livetest.Eventually(w.t, "the timers have fired", func() bool { return m.Stats()[0].TimersFired == int64(due+2) })
+	livetest.Eventually(w.t, "the timers have fired", func() bool { return m.Totals(runtime.TimersFired)[0] == int64(due+2) })
 	w.poke(x, "complete")
 	w.awaitValue("the final state", "completed", "SELECT state FROM daybook.sagas WHERE saga = 'script' AND key = $1", x)
 	m.Wake()

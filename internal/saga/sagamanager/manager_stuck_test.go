@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -24,7 +25,7 @@ func TestStuckInstancesAreReported(t *testing.T) {
 	livetest.Eventually(t, "the manager is ready", healthy)
 	const line = "level=ERROR msg=\"a saga instance is stuck: run `daybook saga why`\" saga=script "
 	w.open("x", "stick")
-	livetest.Eventually(t, "x is counted", func() bool { return m.Stats()[0].Stuck == 1 })
+	livetest.Eventually(t, "x is counted", func() bool { return m.Totals(runtime.Stuck)[0] == 1 })
 	livetest.Eventually(t, "Health reports the stuck instance", func() bool {
 		h := m.Health(t.Context())
 		return h.Ready && h.State == "degraded" && h.Reason == "saga script manager: 1 instance is stuck and needs an operator: see `daybook saga list NAME --stuck`" && !h.Since.IsZero()
@@ -32,11 +33,11 @@ func TestStuckInstancesAreReported(t *testing.T) {
 	w.poke("x") // it stays stuck
 	w.awaitInputs("x", 1, "opened; poked")
 	w.open("y", "script fail")
-	livetest.Eventually(t, "y is counted", func() bool { return m.Stats()[0].Stuck == 2 })
+	livetest.Eventually(t, "y is counted", func() bool { return m.Totals(runtime.Stuck)[0] == 2 })
 	livetest.Eventually(t, "Health counts two", func() bool { return strings.Contains(m.Health(t.Context()).Reason, "2 instances are stuck") })
 	w.exec("UPDATE daybook.sagas SET version = 7 WHERE key = 'x'; UPDATE daybook.sagas SET stuck = '' WHERE key = 'x'")
 	w.poke("x")
-	livetest.Eventually(t, "x is counted again", func() bool { return m.Stats()[0].Stuck == 3 })
+	livetest.Eventually(t, "x is counted again", func() bool { return m.Totals(runtime.Stuck)[0] == 3 })
 	lines := slices.DeleteFunc(strings.SplitAfter(out.String(), "\n"), func(l string) bool { return !strings.Contains(l, line) })
 	if len(lines) != 3 || !strings.Contains(lines[0], "key=x run=1 reason=dead_letter") || !strings.Contains(lines[1], "key=y run=1 reason=dead_letter") ||
 		!strings.Contains(lines[2], "key=x run=1 reason=handler_missing") {

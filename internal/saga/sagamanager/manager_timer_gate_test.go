@@ -74,8 +74,8 @@ func TestTimersWaitForEvents(t *testing.T) {
 			t.Errorf("%s received %q, want the event and no timer", key, got)
 		}
 	}
-	if s := m.Stats()[0]; s.TimersFired != 0 || s.TimersFailed != 0 {
-		t.Errorf("got %d fired and %d failed timers, want 0", s.TimersFired, s.TimersFailed)
+	if fired, failed := m.Totals(runtime.TimersFired)[0], m.Totals(runtime.TimersFailed)[0]; fired != 0 || failed != 0 {
+		t.Errorf("got %d fired and %d failed timers, want none", fired, failed)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestTimersWaitForOpenAppends(t *testing.T) {
 			defer func() { _ = tx.Rollback(context.Background()) }()
 			w.makeTimersDue(1)
 			livetest.Eventually(t, "the timer waits", func() bool {
-				if n := m.Stats()[0].TimersFired; n != 0 {
+				if n := m.Totals(runtime.TimersFired)[0]; n != 0 {
 					t.Fatalf("got %d fired timers, want 0; inputs: %s", n, w.inputs("x", 1))
 				}
 				health := fmt.Sprint(m.Health(t.Context()))
@@ -176,8 +176,8 @@ func TestTimersWaitForOpenAppends(t *testing.T) {
 			w.awaitValue("the remaining timers", "0", "SELECT count(*)::text FROM daybook.timers")
 			w.open("y", "timer soon 1ms") // timers are not delayed once the transaction has ended
 			w.awaitInputs("y", 1, "opened; timer soon")
-			livetest.Eventually(t, "the commit is counted", func() bool { return m.Stats()[0].TimersFired > 0 })
-			if n := m.Stats()[0].TimersFired; n != 1 || w.inputs("x", 1) != "opened; poked" {
+			livetest.Eventually(t, "the commit is counted", func() bool { return m.Totals(runtime.TimersFired)[0] > 0 })
+			if n := m.Totals(runtime.TimersFired)[0]; n != 1 || w.inputs("x", 1) != "opened; poked" {
 				t.Errorf("got %d fired timers and inputs %s, want only the timer of y to fire", n, w.inputs("x", 1))
 			}
 		})
@@ -361,8 +361,8 @@ func TestWaitingTimersKeepTheirAttempts(t *testing.T) {
 	if n := source.n.Load(); n > most {
 		t.Errorf("too many reads: %d in %v", n, time.Since(began))
 	}
-	if n := w.queryInt("SELECT count(*) FROM daybook.timers WHERE attempts = 0"); n != 10 || m.Stats()[0].TimersFired != 0 {
-		t.Errorf("got %d untouched and %d fired timers, want 10 and 0", n, m.Stats()[0].TimersFired)
+	if n := w.queryInt("SELECT count(*) FROM daybook.timers WHERE attempts = 0"); n != 10 || m.Totals(runtime.TimersFired)[0] != 0 {
+		t.Errorf("got %d untouched and %d fired timers, want 10 and 0", n, m.Totals(runtime.TimersFired)[0])
 	}
 	w.abandonLease("saga-script", "-1 second")
 	w.awaitInputs("a", 1, "opened; poked; timer late")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -44,12 +45,12 @@ func TestTimerOfEndedInstanceIsIgnored(t *testing.T) {
 	w.poke("x", "complete")
 	w.awaitValue("the final state", "completed", "SELECT state FROM daybook.sagas")
 	close(ended)
-	livetest.Eventually(t, "the timer is counted", func() bool { return m.Stats()[0].TimersIgnored == 1 })
+	livetest.Eventually(t, "the timer is counted", func() bool { return m.Totals(runtime.TimersIgnored)[0] == 1 })
 	if got := w.inputs("x", 1); got != "opened; poked" {
 		t.Errorf("got inputs %q, want no timer", got)
 	}
-	if s := m.Stats()[0]; s.TimersFired != 0 || s.TimersFailed != 0 {
-		t.Errorf("got %d fired and %d failed timers, want 0", s.TimersFired, s.TimersFailed)
+	if fired, failed := m.Totals(runtime.TimersFired)[0], m.Totals(runtime.TimersFailed)[0]; fired != 0 || failed != 0 {
+		t.Errorf("got %d fired and %d failed timers, want none", fired, failed)
 	}
 	if got := w.column("x", 1, "stuck"); got != "" {
 		t.Errorf("got stuck reason %s, want none", got)
@@ -80,9 +81,9 @@ func TestSimultaneousTimers(t *testing.T) {
 	if got := w.queryText("SELECT string_agg(kind || ' ' || text, ', ') FROM daybook.saga_history WHERE kind = 'stuck'"); !strings.Contains(got, "failed 3 times") {
 		t.Errorf("got history %q, want the timer's failure", got)
 	}
-	livetest.Eventually(t, "the commit is counted", func() bool { return m.Stats()[0].TimersFailed > 0 })
-	if m.Stats()[0].TimersFailed != 1 {
-		t.Errorf("got %d failed timers, want 1", m.Stats()[0].TimersFailed)
+	livetest.Eventually(t, "the commit is counted", func() bool { return m.Totals(runtime.TimersFailed)[0] > 0 })
+	if m.Totals(runtime.TimersFailed)[0] != 1 {
+		t.Errorf("got %d failed timers, want 1", m.Totals(runtime.TimersFailed)[0])
 	}
 	w.plan(flow.ActionRetry, "nothing", "", "x")
 	w.awaitValue("the timer has failed again", "2", "SELECT count(*)::text FROM daybook.saga_history WHERE kind = 'stuck'")
@@ -115,8 +116,8 @@ func TestUnwritableTimerMakesInstanceStuck(t *testing.T) {
 	if got := w.queryText("SELECT string_agg(text, '') FROM daybook.saga_history WHERE kind = 'stuck'"); !strings.Contains(got, want) {
 		t.Errorf("got history %q, want the timer's failure", got)
 	}
-	livetest.Eventually(t, "the commit is counted", func() bool { return m.Stats()[0].TimersFailed > 0 })
-	if n := m.Stats()[0].TimersFailed; n != 1 {
+	livetest.Eventually(t, "the commit is counted", func() bool { return m.Totals(runtime.TimersFailed)[0] > 0 })
+	if n := m.Totals(runtime.TimersFailed)[0]; n != 1 {
 		t.Errorf("got %d failed timers, want 1", n)
 	}
 	w.exec("ALTER TABLE sent DROP CONSTRAINT no_poison")
@@ -165,7 +166,7 @@ func TestCancelledTimers(t *testing.T) {
 	w.poke("x", "cancel firing", "cancel other", "timer set 1ms", "cancel set")
 	w.awaitInputs("x", 1, "opened; poked; poked")
 	close(cancelled)
-	livetest.Eventually(t, "the timer is counted", func() bool { return m.Stats()[0].TimersIgnored == 1 })
+	livetest.Eventually(t, "the timer is counted", func() bool { return m.Totals(runtime.TimersIgnored)[0] == 1 })
 	if got, n := w.inputs("x", 1), w.queryInt("SELECT count(*) FROM daybook.timers"); got != "opened; poked; poked" || n != 0 {
 		t.Errorf("got inputs %q and %d timers, want no timer fired or left", got, n)
 	}
@@ -188,8 +189,8 @@ func TestTimerSetAgain(t *testing.T) {
 	}
 	w.poke("x", "timer reminder 1ms")
 	w.awaitInputs("x", 1, "opened; poked; poked; timer reminder")
-	livetest.Eventually(t, "the timer is counted", func() bool { return m.Stats()[0].TimersFired > 0 }) // counted after the commit
-	if fired := m.Stats()[0].TimersFired; fired != 1 {
+	livetest.Eventually(t, "the timer is counted", func() bool { return m.Totals(runtime.TimersFired)[0] > 0 }) // counted after the commit
+	if fired := m.Totals(runtime.TimersFired)[0]; fired != 1 {
 		t.Errorf("the timer fired %d times, want 1", fired)
 	}
 }

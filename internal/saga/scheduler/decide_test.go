@@ -106,7 +106,6 @@ func TestNewRunnerRejectsInvalidJobs(t *testing.T) {
 		`Attempts: -1`:                               {Name: "report", Cron: "0 2 * * *", Missed: schedule.Once, Attempts: -1, Run: run},
 		`Run: is nil: set the function to run`:       {Name: "report", Cron: "0 2 * * *", Missed: schedule.Once},
 		`Config.Poll: 1m0s: must be at most half of`: {Name: "report", Cron: "0 2 * * *", Missed: schedule.Once, Run: run},
-		`pool is nil: pass the pool`:                 {Name: "report", Cron: "0 2 * * *", Missed: schedule.Once, Run: run},
 		`job "report": Name: is used by another job`: {Name: "report", Cron: "0 2 * * *", Missed: schedule.Once, Run: run},
 	} {
 		jobs := []schedule.Job{j}

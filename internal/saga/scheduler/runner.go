@@ -75,9 +75,6 @@ func (w *worker) hasTenant(tenant string) bool {
 // connections, opened with its settings. The runner holds no connection while a job runs.
 func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...schedule.Job) (*Runner, error) {
 	errs := []error{cfg.validate()}
-	if pool == nil {
-		errs = append(errs, errors.New("schedule: pool is nil: pass the pool of the store's database"))
-	}
 	cfg = cfg.withDefaults()
 	r := &Runner{pool: pool, cfg: cfg, owner: service.OwnerName(), byName: map[string]*worker{}, calendars: map[[2]string]calendar{}}
 	for _, j := range jobs {

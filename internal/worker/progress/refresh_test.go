@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/inner"
-	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/projector"
@@ -85,8 +84,6 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 	t.Parallel()
 	s, ctx := newRestingStore(t), t.Context()
 	store := livetest.Store(t, s.pool, pgstore.Config{})
-	relay, err := delivery.NewRelay(s.pool, store.Outbox(), apptest.NewRecorder(), delivery.Config{})
-	livetest.Check(t, err)
 	runner, err := projector.NewRunner(s.pool, store.Log(), projection.Config{}, apptest.StatusView("first"))
 	livetest.Check(t, err)
 	projections, erasures := admin.New(s.pool, ""), erasing.New(s.pool, "")
@@ -107,10 +104,6 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 			return slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Positions > 0 }), err
 		}},
 		{"Store.Health", "outbox-relay", func(ctx context.Context) (bool, error) { return store.Health(ctx).Parts[0].Reason != "", nil }},
-		{"Relay.Lag", "outbox-relay", func(ctx context.Context) (bool, error) {
-			lag, err := relay.Lag(ctx)
-			return lag.Behind > 0 || lag.Age > 0, err
-		}},
 		{"Runner.Lag", "first", func(ctx context.Context) (bool, error) {
 			lags, err := runner.Lag(ctx)
 			return err == nil && lags[0].Behind > 0, err
