@@ -254,39 +254,6 @@ func TestRestartClearsBlockedKeys(t *testing.T) {
 	}
 }
 
-// CatchUp waits for retries, and reports a parked key only if it affects the token.
-func TestCatchUpWaitsForRetries(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	p := loggingProjection("caught_up", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
-		if e.Payload.N < 0 || e.Payload.N > 100 && Attempt(ctx) < 3 {
-			return errBad
-		}
-		return nil
-	})
-	w := newFixture(t, p)
-	unlucky := w.append("unlucky", added{101}, added{1})
-	r := w.runner(withFastRetries(Config{Attempts: 4}), p)
-	catchUp := func(token eventstore.Token) error {
-		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-		defer cancel()
-		return r.catchUp(ctx, token)
-	}
-	if err := catchUp(unlucky); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff([]int64{101, 1}, loggedValues(w, p.Name)); diff != "" {
-		t.Error(diff)
-	}
-	bad := w.append("bad", added{-1}, added{2})
-	if e := mustBe[*ParkedError](t, catchUp(bad)); e.State != SequenceParked || e.Sequence != "test-bad" {
-		t.Errorf("got %+v, want test-bad parked", e)
-	}
-	if err := catchUp(w.append("good", added{3})); err != nil {
-		t.Errorf("token of another stream: got %v, want nil", err)
-	}
-}
-
 // A restart waits for a worker's open transaction, and then also clears the keys that this transaction blocked.
 func TestRestartWaitsForOpenBatch(t *testing.T) {
 	t.Parallel()

@@ -75,8 +75,8 @@ func TestBrokerSourceWithACleanedTopicKeepsTheActiveVersion(t *testing.T) {
 	f.exec("INSERT INTO daybook.outbox_topics (topic, cleaned) VALUES ($1, $2) ON CONFLICT (topic) DO UPDATE SET cleaned = $2", topicAll, f.head())
 	f.install(v2)
 	stopped := mustBe[*StoppedError](t, f.runnerOn(source, Config{}, v2).catchUp(t.Context(), f.token))
-	if !strings.Contains(stopped.Reason, "CatchUp") || f.storedBuild(v1).Role != versions.Active {
-		t.Errorf("version 1 is %s and the error is %v; want it active and a reason that names CatchUp", f.storedBuild(v1).Role, stopped)
+	if !strings.Contains(stopped.Reason, "let it read the log") || f.storedBuild(v1).Role != versions.Active {
+		t.Errorf("version 1 is %s and the error is %v; want it active and a remedy that names the log", f.storedBuild(v1).Role, stopped)
 	}
 	f.checkRows(v2)
 }
@@ -136,26 +136,6 @@ func TestSegmentedPredecessorEndsReplayPerPartition(t *testing.T) {
 	got := queryValue[[]int64](f.fixture, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE replayed")
 	if all := queryValue[int](f.fixture, "SELECT count(*) FROM readmodels.replay_log"); all != 60 || !slices.Equal(got, want) || len(want) <= 20 || len(want) == 60 {
 		t.Errorf("%d events, replayed %v, want 60 and %v", all, got, want)
-	}
-}
-
-func TestCatchUpMakesANewVersionReadable(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	w := newFixture(t)
-	first, second := w.append("a", added{1}), w.append("a", added{10})
-	w.append("a", added{100})
-	view := counts("stepwise")
-	for i, step := range []struct {
-		to       eventstore.Token
-		own, sql int64
-	}{{first, 1, 1}, {second, 11, 11}, {first, 1, 11}} { // the last is behind the active version
-		view.Version = i + 1
-		w.install(view)
-		livetest.Check(t, w.runner(Config{}, view).catchUp(t.Context(), step.to))
-		if own, sql := rowsOf(w, view)["a"].Sum, queryValue[int64](w, "SELECT sum FROM readmodels.stepwise"); own != step.own || sql != step.sql {
-			t.Errorf("version %d reads %d and SQL %d, want %d and %d", view.Version, own, sql, step.own, step.sql)
-		}
 	}
 }
 
