@@ -36,7 +36,7 @@ type Named interface {
 // Definition is a projection that can be installed and run: a [View], a [Projection] or a View of package window.
 type Definition interface {
 	Named
-	// IsInline reports whether the projection runs in the transaction of each append instead of in a [runner].
+	// IsInline reports whether the projection runs in the transaction of each append instead of in the background.
 	IsInline() bool
 	// Catalog returns the projection's Events field, joined with the catalogs that [StateOf] and [OnAll] bring.
 	Catalog() *eventstore.Catalog

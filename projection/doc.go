@@ -30,12 +30,6 @@
 //	err := app.Migrate(ctx)
 //	err = app.Run(ctx)
 //
-// Without an App, call [Install] with your migrations and start a [runner] in each process:
-//
-//	err := projection.Install(ctx, pool, Balances)
-//	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
-//	err = runner.Run(ctx)
-//
 // A projection with Inline set runs in the transaction that appends the events instead; see [View.Inline].
 //
 // # Read it

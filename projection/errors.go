@@ -20,7 +20,7 @@ var (
 )
 
 // HandlerError describes the event that stopped a projection and unwraps to the cause. Its text appears in
-// [StoppedError.Reason], [runner.Health], [runner.Lag] and the log, and never includes the payload. Its fields are:
+// [StoppedError.Reason], App.Health and the log, and never includes the payload. Its fields are:
 //
 //	Consumer string                   // the projection's name
 //	Version  int                      // the projection's version
@@ -36,7 +36,7 @@ type HandlerError = consumer.HandlerError
 type ShutdownError = consumer.ShutdownError
 
 // NotInstalledError reports that the tables or the registration of a projection are missing, or that the event store
-// has not been migrated. Call [Install], or migrate the store.
+// has not been migrated. Call App.Migrate.
 type NotInstalledError struct {
 	Projection string
 	Version    int
@@ -46,7 +46,7 @@ type NotInstalledError struct {
 
 // Error names the projection, the missing object and the remedy.
 func (e *NotInstalledError) Error() string {
-	remedy := "call projection.Install with a role that may create tables, or pass it to App.Project and call App.Migrate"
+	remedy := "pass it to App.Project, and call App.Migrate with a role that may create tables"
 	if e.Missing == missingStore {
 		remedy = "call postgres.Migrate or run `daybook migrate` first"
 	}
@@ -54,7 +54,7 @@ func (e *NotInstalledError) Error() string {
 }
 
 // ShapeError reports that the installed version of a projection differs from the program's definition, for example in
-// its columns. Have describes the installed version and Want the definition. Raise Version and call [Install].
+// its columns. Have describes the installed version and Want the definition. Raise Version and call App.Migrate.
 type ShapeError struct {
 	Projection string
 	Version    int
@@ -63,7 +63,7 @@ type ShapeError struct {
 
 // Error names both shapes and the remedy.
 func (e *ShapeError) Error() string {
-	return fmt.Sprintf("projection: %q version %d is installed as (%s), the program has (%s): raise Version, and call projection.Install or App.Migrate",
+	return fmt.Sprintf("projection: %q version %d is installed as (%s), the program has (%s): raise Version, and call App.Migrate",
 		e.Projection, e.Version, e.Have, e.Want)
 }
 

@@ -55,16 +55,16 @@ type Projection struct {
 	// Effects says whether the events that precede the projection's installation have effects. App.Migrate requires it of
 	// a new projection if there are such events.
 	Effects Start
-	// Setup creates the tables. [Install] runs it in the transaction that registers this version, after creating the
+	// Setup creates the tables. App.Migrate runs it in the transaction that registers this version, after creating the
 	// schema readmodels. With Tables it also runs for each rebuild.
 	Setup func(ctx context.Context, tx pgx.Tx) error
 	// Global declares that the projection is about all tenants, in a store with tenants. Its tables then need no column
 	// "tenant", and its handlers read the rows of all tenants, in all read models. Otherwise each table and each unique
 	// key must have that column, and a handler sees only the rows of its event's tenant.
 	Global bool
-	// Inline makes the handlers run in the transaction of each append instead of in a [runner]. An error or a panic fails
-	// the append. The handlers miss events that are appended without them, such as by a manual INSERT, so install the
-	// projection before the first event of its types.
+	// Inline makes the handlers run in the transaction of each append instead of in the background. An error or a panic
+	// fails the append. The handlers miss events that are appended without them, such as by a manual INSERT, so install
+	// the projection before the first event of its types.
 	Inline bool
 	// StoreSchema is the schema of the event store. Default "daybook".
 	StoreSchema string
@@ -72,11 +72,11 @@ type Projection struct {
 	// events are ordered only within a partition key. Zero keeps the stored number, which starts at 1.
 	// Segments commit separately, so readers can see a part of an append.
 	Segments int
-	// FromLog makes the projection read the log although its App or [runner] consumes a topic; see [View.FromLog].
+	// FromLog makes the projection read the log although its App consumes a topic; see [View.FromLog].
 	FromLog bool
 	// ManualSwitch keeps a new version inactive until an operator switches to it.
 	ManualSwitch bool
-	// OnForget removes the personal data of a forgotten subject from the tables. A [runner] calls it for every erasure
+	// OnForget removes the personal data of a forgotten subject from the tables. The App calls it for every erasure
 	// and retries it until it succeeds. It must follow the rules of [Handle]. Events that are handled afterwards carry
 	// erased values. With tenants, the subject is one of eventstore.MetadataFrom(ctx).Tenant. If it runs no statement
 	// although the handlers have seen personal values, erasures list the projection as unchecked, as a guess.

@@ -95,7 +95,7 @@ func (d *definition) health(statuses []buildStatus, polled bool) (h eventstore.H
 }
 
 // notInstalled is the worker status of a build whose registration was deleted.
-var notInstalled = lease.Status{State: lease.Waiting, Reason: "not installed in the store: call projection.Install or App.Migrate"}
+var notInstalled = lease.Status{State: lease.Waiting, Reason: "not installed in the store: call App.Migrate"}
 
 // severity ranks health states; a higher number is worse.
 func severity(h eventstore.Health) int {

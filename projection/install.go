@@ -20,7 +20,7 @@ import (
 )
 
 // Install creates the tables of the projections and registers them in the event store. It is idempotent, and safe to
-// call from several processes at once. App.Migrate calls it for an App's projections.
+// call from several processes at once. App.Migrate calls it.
 //
 // Install needs a role that may create tables and write to the store's schema. A [runner] does not need to create
 // tables, so call Install with your migrations. A view's tables belong to the installing role. If the application uses
@@ -103,7 +103,7 @@ func guardTables(ctx context.Context, pool *pgxpool.Pool, store string) error {
 		return fmt.Errorf("projection: install: guard the tables against TRUNCATE: %w", err)
 	}
 	if len(busy) > 0 {
-		slog.WarnContext(ctx, "tables of projections were busy, and do not refuse TRUNCATE yet: call App.Migrate or projection.Install again", "tables", busy)
+		slog.WarnContext(ctx, "tables of projections were busy, and do not refuse TRUNCATE yet: call App.Migrate again", "tables", busy)
 	}
 	return nil
 }

@@ -52,14 +52,14 @@ func TestNotInstalled(t *testing.T) {
 	v := counts("absent")
 	w := newFixture(t)
 	e := mustBe[*NotInstalledError](t, w.runner(Config{}, v).Run(t.Context()))
-	if e.Projection != "absent" || !strings.Contains(e.Error(), "projection.Install") {
+	if e.Projection != "absent" || !strings.Contains(e.Error(), "App.Project") {
 		t.Errorf("got %v, want the projection and the remedy", e)
 	}
 	_, err := v.Get(t.Context(), w.pool, "x")
 	mustBe[*NotInstalledError](t, err)
 	empty := pgtest.Empty(t)
 	if e := mustBe[*NotInstalledError](t, Install(t.Context(), empty, v)); !strings.Contains(e.Error(), "call postgres.Migrate or run `daybook migrate` first") ||
-		strings.Contains(e.Error(), "projection.Install") {
+		strings.Contains(e.Error(), "App.Project") {
 		t.Errorf("without a store: got %v, want only the advice to migrate", e)
 	}
 }

@@ -27,7 +27,7 @@ func checkMirrors(mirrors []*Mirror, defined []*definition) error {
 		}
 		view := m.view.ConsumerRef()
 		if m.viewIn(defined) == nil {
-			errs = append(errs, m.wrap(fmt.Errorf("its view %s is not registered with the same types: pass it to App.Project or NewRunner", view)))
+			errs = append(errs, m.wrap(fmt.Errorf("its view %s is not registered with the same types: pass it to App.Project", view)))
 		}
 		for _, other := range valid {
 			if other.name == m.name && other.view.ConsumerRef() == view {

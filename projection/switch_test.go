@@ -279,7 +279,7 @@ func TestSwitchOfHandlersWithoutDDLRights(t *testing.T) {
 	d.owner.exec("DELETE FROM tally_v2.tally WHERE key = 'a'; CREATE TABLE archive (r tally_v2.tally)")
 	read := d.oldSnapshot()
 	d.rebuild()
-	d.awaitProblem("call projection.Install")
+	d.awaitProblem("call App.Migrate")
 	d.owner.install(tallyHandlers(2))
 	d.awaitProblem("table public.archive depends on schema")
 	d.owner.exec("DROP TABLE archive")

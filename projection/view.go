@@ -53,7 +53,7 @@ import (
 // large ones are searched for changes once per batch; docs/reference/types.md has the conditions. The whole row is encoded
 // once per batch.
 //
-// [Install] rejects a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next
+// App.Migrate rejects a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next
 // to an embedded type whose marshal methods the struct inherits. A type with its own marshal methods controls its
 // stored form.
 type View[K comparable, S any] struct {
@@ -79,7 +79,7 @@ type View[K comparable, S any] struct {
 	// or the scale of a decimal. The view then continues from its rows, instead of reading their streams again. If the
 	// declaration is false, the rows are wrong. Setting it needs no new Version.
 	IgnoreDetails bool
-	// Inline makes the view run in the transaction of each append instead of in a [runner], so its rows are never older
+	// Inline makes the view run in the transaction of each append instead of in the background, so its rows are never older
 	// than the log. An error or a panic in a fold fails the append. Appends that change the same row wait for each other.
 	//
 	// The database queues the events that are appended without the view, such as by a manual INSERT. The next append folds
@@ -94,7 +94,7 @@ type View[K comparable, S any] struct {
 	// it, a view whose key is the stream's ID may read only one category. Setting it needs no new Version.
 	SharedIDs bool
 	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each index. For
-	// an order with mixed directions, mark the descending columns as in [Query.OrderBy]. [Install] adds missing indexes
+	// an order with mixed directions, mark the descending columns as in [Query.OrderBy]. App.Migrate adds missing indexes
 	// without a new Version, and blocks writes to the view meanwhile. An index entry is limited to about 2,700 bytes.
 	//
 	// A name that ends with "[]", as in "tags[]", indexes the elements of a list for [Contains].
@@ -104,11 +104,11 @@ type View[K comparable, S any] struct {
 	// bytes, and those of a key to 40,000. An event that exceeds a limit fails, as if its fold had. So does one that leaves
 	// long runs of unsorted combining marks in the text. Runs of up to 30 are always accepted.
 	Search []string
-	// Segments is the number of workers that share the view, across all processes. [Install] changes it without a
+	// Segments is the number of workers that share the view, across all processes. App.Migrate changes it without a
 	// rebuild. Zero keeps the stored number, which starts at 1. A view whose rows receive events from several
 	// partitions stays on one segment. Segments commit separately, so readers can see a part of an append.
 	Segments int
-	// FromLog makes the view read the log although its App or [runner] consumes a topic. It then shows each append whole,
+	// FromLog makes the view read the log although its App consumes a topic. It then shows each append whole,
 	// which it cannot while the partitions of a topic arrive separately. Changing it needs no new Version.
 	FromLog bool
 	// ManualSwitch keeps a new version inactive until an operator switches to it.

@@ -53,8 +53,7 @@ type Invocation struct {
 // the step is not undone: the instance is stuck until an operator retries it with the same key, or supplies the result.
 // Keep the stored names of its fields while calls are in progress.
 //
-// The options that apply are [bus.WithLimit] and [bus.Receiver]. App.Sagas registers f with the bus. Without an App, use
-// commands.HandleCalls.
+// The options that apply are [bus.WithLimit] and [bus.Receiver]. App.Sagas registers f with the bus.
 func Call[S, R any](f func(context.Context, S, Invocation) (R, error), fold func(S, R) S, opts ...bus.TypeOption) Command[S] {
 	call := &callSpec{result: reflect.TypeFor[R](), options: opts}
 	if f != nil {

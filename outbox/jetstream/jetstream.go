@@ -5,7 +5,7 @@
 //		return err
 //	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
+//	app.Publish("orders", broker)
 //
 // A topic is one subject. If no stream covers it, one is created that keeps messages on disk for seven days. Existing
 // streams are never changed. A durable subscriber refuses a stream that keeps fewer than 1,000 messages.

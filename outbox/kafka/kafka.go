@@ -5,7 +5,7 @@
 //		return err
 //	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
+//	app.Publish("orders", broker)
 //
 // Messages are keyed by [outbox.PartitionKey], use the [outbox.KafkaBinding] and are confirmed by all in-sync replicas.
 // A message that no relay has published is keyed by its [outbox.HeaderPartitionKey], which may be empty.

@@ -6,7 +6,7 @@
 //		return err
 //	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
+//	app.Publish("orders", broker)
 //
 // A topic is a fanout exchange, and a durable subscriber is the quorum queue topic.name. RabbitMQ discards messages
 // that reach no queue, so each topic also has a stream with seven days of history, which a new durable subscriber reads

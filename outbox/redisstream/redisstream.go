@@ -5,7 +5,7 @@
 //		return err
 //	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
+//	app.Publish("orders", broker)
 //
 // A topic is a stream, and a durable subscriber is a consumer group. Confirmed messages survive a crash only if the
 // server runs with appendonly yes and appendfsync always. If the server may evict a stream, or the stream expires,

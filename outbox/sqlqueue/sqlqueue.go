@@ -6,7 +6,7 @@
 //		return err
 //	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
+//	app.Publish("orders", broker)
 //
 // A topic is the table watermill_<topic>. Rows are never deleted. A message is delivered once all earlier transactions
 // of its server have ended.

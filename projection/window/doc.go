@@ -7,7 +7,7 @@
 //			func(e projection.Event[Paid]) (string, time.Time) { return e.Payload.Shop, e.Payload.At },
 //			func(sum int64, e projection.Event[Paid]) (int64, error) { return sum + e.Payload.Cents, nil })},
 //	})
-//	app.Project(revenue) // without an App, use projection.Install and a Runner
+//	app.Project(revenue)
 //
 // Read the windows with [View.Range] or [View.Find], or react to them with [Config.OnFire].
 //

@@ -26,8 +26,8 @@ import (
 // recountRows bounds the rows that one pass of a recount holds.
 const recountRows = 100_000
 
-// View is a projection with one row per key and window. It implements [projection.Definition]: pass it to App.Project,
-// or to projection.Install and a Runner. Create it with [New]. Its methods are safe for concurrent use.
+// View is a projection with one row per key and window. It implements [projection.Definition]: pass it to App.Project.
+// Create it with [New]. Its methods are safe for concurrent use.
 //
 // In a store with tenants, each tenant has its own rows and its own watermark, and every method acts on the tenant of its
 // context.

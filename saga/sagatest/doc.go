@@ -49,7 +49,7 @@
 //
 // # Testing crashes
 //
-// [CrashEverywhere] runs the saga and your real command handlers on PostgreSQL, without an App. It repeats one scenario with
+// [CrashEverywhere] runs the saga and your real command handlers on PostgreSQL. It repeats one scenario with
 // crashes and with duplicate, reordered and late deliveries, and compares each outcome with that of a run without faults.
 // It also delivers the event of a [saga.Wait] early, twice, late and never, and cancels the instance around each input.
 //

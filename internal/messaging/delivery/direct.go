@@ -50,7 +50,7 @@ func (d *Direct) StartsAt() outbox.Start { return d.sub.StartsAt() }
 // Schema returns the PostgreSQL schema of the store.
 func (d *Direct) Schema() string { return d.sub.Schema() }
 
-// CatchesUpFrom returns [SubscriptionConfig.CatchUp]. Runners call it.
+// CatchesUpFrom returns [SubscriptionConfig.CatchUp].
 func (d *Direct) CatchesUpFrom() consumer.Source { return d.sub.CatchesUpFrom() }
 
 // ReadPage reads a page of the topic. See [Subscription.ReadPage].

@@ -142,7 +142,7 @@ func (s *Subscription) Carries() string {
 	return registry.TopicSource(s.cfg.Topic)
 }
 
-// CatchesUpFrom returns [SubscriptionConfig.CatchUp]. Runners call it.
+// CatchesUpFrom returns [SubscriptionConfig.CatchUp].
 func (s *Subscription) CatchesUpFrom() consumer.Source { return s.cfg.CatchUp }
 
 // StartsAt returns [SubscriptionConfig.StartAt].
@@ -193,7 +193,7 @@ func (s *Subscription) Health(context.Context) eventstore.Health {
 	return s.state
 }
 
-// Report returns the subscription's entry in the report of its process. Runners call it.
+// Report returns the subscription's entry in the report of its process.
 func (s *Subscription) Report() report.Worker {
 	return s.failures.Fill(report.Worker{Kind: report.Subscription, Name: s.cfg.Topic, State: s.Health(context.Background()).State})
 }

@@ -58,7 +58,7 @@ func Rebuild(ctx context.Context, pool Beginner, store, name string) error {
 func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 	switch {
 	case !active.IsView() && active.IsInline():
-		return refuse("an inline handler projection cannot replay the log: raise Version, and run it in a Runner")
+		return refuse("an inline handler projection cannot replay the log: raise Version, and run it without Inline")
 	case !active.hasStorage():
 		return refuse("replaying would apply events twice to the same tables: declare Tables and raise Version")
 	}
@@ -86,7 +86,7 @@ func HasShadowSchema(ctx context.Context, tx pgx.Tx, shadow Build) (exists bool,
 SELECT r, r = current_user, EXISTS (SELECT FROM pg_namespace s WHERE s.nspname = $2 AND s.nspowner = n.nspowner)
   FROM pg_namespace n, pg_get_userbyid(n.nspowner) r WHERE n.oid = $1::text::regnamespace`, active.Storage(), shadow.Storage()).Scan(&owner, &isOwner, &exists)
 	if err == nil && !exists && !isOwner {
-		err = fmt.Errorf("call projection.Install or App.Migrate with the role %q", owner)
+		err = fmt.Errorf("call App.Migrate with the role %q", owner)
 	}
 	return exists, err
 }

@@ -103,7 +103,7 @@ func (b Build) ddl(ctx context.Context, tx pgx.Tx, other int, ops ...string) err
 	}
 	err := tx.SendBatch(ctx, batch).Close()
 	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		return fmt.Errorf("%w: call projection.Install or App.Migrate with the role that owns the tables", err)
+		return fmt.Errorf("%w: call App.Migrate with the role that owns the tables", err)
 	}
 	return err
 }

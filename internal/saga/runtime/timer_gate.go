@@ -284,7 +284,7 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 		}
 		checkpoints, err := registry.Progress(ctx, db, ref)
 		if err != nil || len(checkpoints) == 0 {
-			return b, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install or App.Migrate")))
+			return b, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call App.Migrate")))
 		}
 		at, through, err := sg.firstUnprocessed(ctx, sg.gate.sources[n], filters[n], checkpoints)
 		if lease.EndsTerm(err) {

@@ -181,7 +181,7 @@ func (s *Store) relayHealth(ctx context.Context) (h eventstore.Health, known boo
 	case relay.State != "running":
 	case wait > maxUnsentAge:
 		h.Ready, h.State, h.Since = false, "no owner", time.Now().Add(-wait)
-		h.Reason = fmt.Sprintf("no relay owns %d of %d segments (the first is %d), and the oldest unsent message there has waited for %v: run outbox.Relay",
+		h.Reason = fmt.Sprintf("no relay owns %d of %d segments (the first is %d), and the oldest unsent message there has waited for %v: start a process that has a broker and the Messaging role",
 			absent, len(relay.Segments), first, wait.Round(time.Millisecond))
 	case oldest > 0:
 		h.Reason = fmt.Sprintf("the oldest unsent message has waited for %v", oldest)

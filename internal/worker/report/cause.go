@@ -153,7 +153,7 @@ func writeError(sqlState, message string) error {
 // RestoreTable is the remedy for [TableMissing]. A table that is created by hand would lack the events before the
 // checkpoint.
 const RestoreTable = "If it was renamed, rename it back. If it was dropped, do not create it by hand: " +
-	"for a view, call App.Migrate or projection.Install, which creates it and replays the log; for another projection, raise its Version"
+	"for a view, call App.Migrate, which creates it and replays the log; for another projection, raise its Version"
 
 // Remedy returns the usual repair of a fault of the database, or "" for other causes.
 func (c Cause) Remedy() string {

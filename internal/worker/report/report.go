@@ -29,7 +29,7 @@ type Process struct {
 	// Build identifies the executable. Version is its module version or VCS revision, if it has one.
 	Build   string `json:"build"`
 	Version string `json:"version,omitempty"`
-	// Roles are the roles of the App. They are empty for components that run without an App.
+	// Roles are the roles of the App. They are empty for the components of a test kit.
 	Roles   []string  `json:"roles"`
 	Started time.Time `json:"started"`
 	// Seen is the time of the latest report.
