@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/app/idle"
 	"github.com/daybook-go/daybook/internal/app/instrument/appview"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -112,7 +113,7 @@ func (a *App) componentHealth(ctx context.Context) eventstore.Health {
 		include(part, !a.cfg.hasRole(API))
 	}
 	if r.letters != nil {
-		include(r.letters.Health(ctx), false)
+		include(letteradmin.Health(ctx, r.letters), false)
 	}
 	if h.Ready {
 		for _, part := range a.reportedFailures(ctx, r) {

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -76,7 +77,7 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 	s.start(ctx, func(ctx context.Context) error { return a.checks.Watch(ctx, r.target(a.pool), r.pool) })
 	if r.pool != nil {
 		workerCtx := limits.WithHost(service.WithPool(ctx, r.pool), a.limitHost())
-		s.start(workerCtx, r.letters.Run)
+		s.start(workerCtx, func(ctx context.Context) error { return letteradmin.Run(ctx, r.letters) })
 		s.start(reportCtx, func(ctx context.Context) error {
 			return inner.Of(a.Erasures()).Run(ctx, r.pool.Background, a.cfg.Logger)
 		})

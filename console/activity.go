@@ -10,7 +10,9 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/projection/mirror"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	projections "github.com/daybook-go/daybook/projection/admin"
@@ -62,7 +64,7 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 	plans, err := sagas.Plans(ctx, r.pool, "", false, sagas.InSchema(r.schema))
 	for _, p := range plans {
 		entry := activity{
-			At: p.CreatedAt, Actor: p.Actor, Action: p.Action + " " + p.StepText(), Reason: p.Reason, Target: p.Selection, URL: link("sagas", "saga", p.Saga),
+			At: p.CreatedAt, Actor: p.Actor, Action: p.Action + " " + sagatools.StepText(p.Step, p.NoEffect), Reason: p.Reason, Target: p.Selection, URL: link("sagas", "saga", p.Saga),
 			State: p.State, Result: fmt.Sprintf("Applied to %d of %s.", p.Done, plural(p.Items, "instance")),
 		}
 		// The selection of one instance quotes its key, cut to 100 characters.
@@ -104,7 +106,7 @@ func deadLetterActivity(ctx context.Context, r *request, consumer string) (all [
 		entry.Target, entry.URL = plural(p.Items, "dead letter")+" of "+p.Consumer, link("deadletters", "consumer", p.Consumer)
 		all = append(all, entry)
 	}
-	actions, err := r.deadLetters().History(ctx, consumer)
+	actions, err := letteradmin.History(ctx, r.deadLetters(), consumer)
 	for _, a := range actions {
 		entry := activity{At: a.At, Actor: a.Actor, Action: a.What, Reason: a.Reason, State: "done", Target: a.Consumer, URL: link("deadletters", "consumer", a.Consumer)}
 		if a.Letter != uuid.Nil {

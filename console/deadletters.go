@@ -13,12 +13,13 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
 func (r *request) deadLetters() *deadletter.Letters {
-	letters, _ := deadletter.New(r.pool, deadletter.Config{Schema: r.schema, Timeout: statementTimeout}) // the open store has validated these
+	letters, _ := letteradmin.New(r.pool, deadletter.Config{Schema: r.schema, Timeout: statementTimeout}) // the open store has validated these
 	return letters
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 )
 
 // maxJSONBytes limits one JSON block on a page.
@@ -24,6 +25,7 @@ var templateFuncs = template.FuncMap{
 	"ago": agoHTML, "timestamp": timestampHTML, "badge": badgeHTML, "icon": iconHTML, "json": jsonHTML, "empty": emptyHTML,
 	"prose": proseHTML, "remedy": remedyHTML, "times": timesHTML, "command": safetext.Command, "capped": capped, "marks": markCount, "join": strings.Join,
 	"entryKind": overview.EntryKind, "entryText": overview.EntryText, "sagaTone": sagaTone, "onShard": overview.OnShard,
+	"stateText": sagatools.StateText, "whereText": sagatools.WhereText,
 	"retention": func() string { return commandadmin.Retention },
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -112,7 +113,7 @@ func (overviewData) NeedsRemedy(p overview.Problem) bool {
 
 // capped formats a number of saga instances, with a plus sign if more is set or counting stopped at its limit.
 func capped(n int, more bool) string {
-	if more || n >= admin.CountsCap {
+	if more || n >= flow.CountsCap {
 		return number(n) + "+"
 	}
 	return number(n)

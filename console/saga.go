@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -48,7 +49,7 @@ func sagaPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	for _, a := range slices.Backward(v.Actions) {
-		entry := activity{At: a.At, Actor: a.Actor, Action: a.Action + " " + a.StepText(), Reason: a.Reason, State: a.State, Result: a.Result}
+		entry := activity{At: a.At, Actor: a.Actor, Action: a.Action + " " + sagatools.StepText(a.Step, a.NoEffect), Reason: a.Reason, State: a.State, Result: a.Result}
 		if a.State == "open" {
 			plan, err := admin.ReadPlan(ctx, r.pool, a.Plan, admin.InSchema(r.schema))
 			if err != nil {

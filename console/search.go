@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -79,7 +80,7 @@ func searchNames(ctx context.Context, r *request, text string) (found []nameMatc
 	for _, v := range versions {
 		found = append(found, nameMatch{"projection", v.Name, link("projection", "name", v.Name)})
 	}
-	sagas, err := sagaadmin.Names(ctx, r.pool, sagaadmin.InSchema(r.schema))
+	sagas, err := sagatools.Names(ctx, r.pool, sagaadmin.InSchema(r.schema))
 	if err != nil {
 		return nil, err
 	}

@@ -43,15 +43,12 @@ type Message struct {
 	Flags eventstore.Flags
 }
 
-// DefaultSchema is the PostgreSQL schema of a store that configures none.
-const DefaultSchema Schema = "daybook"
-
-// Schema names the PostgreSQL schema of a store. The zero value means [DefaultSchema].
+// Schema names the PostgreSQL schema of a store. The zero value means "daybook".
 type Schema string
 
-// Enqueue writes messages to the outbox in [DefaultSchema] as part of tx. See [Schema.Enqueue].
+// Enqueue writes messages to the outbox in the schema "daybook" as part of tx. See [Schema.Enqueue].
 func Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) error {
-	return DefaultSchema.Enqueue(ctx, tx, messages...)
+	return Schema("").Enqueue(ctx, tx, messages...)
 }
 
 // Enqueue writes messages to the outbox in schema s as part of tx, in order and in one round trip. The messages are
@@ -90,7 +87,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 		return fmt.Errorf("outbox: enqueue: %w", err)
 	}
 	if s == "" {
-		s = DefaultSchema
+		s = pgsql.DefaultSchema
 	}
 	if strings.IndexByte(string(s), 0) >= 0 {
 		return &enqueueError{&eventstore.InvalidError{

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -193,7 +194,7 @@ func checkRetryModel(t *testing.T, seed uint64, classified bool) {
 		delivered[int(n)]++
 	}
 	letters := map[int]deadletter.Letter{}
-	deadLetters, err := deadletter.New(w.pool, deadletter.Config{})
+	deadLetters, err := letteradmin.New(w.pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -30,7 +31,7 @@ func withFastRetries(c Config) Config {
 // openDeadLetters returns the open dead letters of a projection, sorted by position.
 func (w *fixture) openDeadLetters(name string) []deadletter.Letter {
 	w.t.Helper()
-	deadLetters, err := deadletter.New(w.pool, deadletter.Config{})
+	deadLetters, err := letteradmin.New(w.pool, deadletter.Config{})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -54,7 +55,7 @@ func (w *fixture) awaitParked(name string, n int) []deadletter.Letter {
 // redrive redrives all parked dead letters of a projection and waits for the plan to finish.
 func (w *fixture) redrive(name string) deadletter.Plan {
 	w.t.Helper()
-	deadLetters, err := deadletter.New(w.pool, deadletter.Config{})
+	deadLetters, err := letteradmin.New(w.pool, deadletter.Config{})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -80,7 +81,7 @@ func TestLossyRowKeepsItsDiscardsAndIsRepaired(t *testing.T) {
 	w.wait(w.append("a", added{1}), v)
 	w.append("a", added{-1})
 	livetest.Until(t, w.pool, "the dead letter", "SELECT EXISTS (SELECT FROM daybook.letters)")
-	letters, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := letteradmin.New(w.pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Discard(t.Context(), deadletter.Sequence(v.Name, 1, "", "test-a"), deadletter.Options{Actor: "test", Reason: "faulty"})
 	livetest.Check(t, err)

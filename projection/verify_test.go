@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -245,7 +246,7 @@ func TestChecksOmitBlockedAndDiscardedEvents(t *testing.T) {
 	c.repair("a")
 	c.want("")
 
-	letters, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := letteradmin.New(w.pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Discard(t.Context(), deadletter.Sequence("blocked", 1, "", "test-a"), deadletter.Options{Actor: "test", Reason: "faulty"})
 	livetest.Check(t, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -71,7 +72,7 @@ func (s *settings) withSelectedLetters(ctx context.Context, args []string, sel *
 				return err
 			}
 		}
-		letters, err := deadletter.New(pool, deadletter.Config{Schema: s.schema})
+		letters, err := letteradmin.New(pool, deadletter.Config{Schema: s.schema})
 		if err != nil {
 			return err
 		}
@@ -205,7 +206,7 @@ processing their backlog. QUEUED counts the messages behind the failed ones.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return s.withDeadLetters(cmd.Context(), func(letters *deadletter.Letters) error {
-				status, err := letters.Status(cmd.Context())
+				status, err := letteradmin.Status(cmd.Context(), letters)
 				return printResult(s, status, err, printBlockedKeys)
 			})
 		},
@@ -255,7 +256,7 @@ func (s *deadLetterFilter) addTenantToKey(ctx context.Context, pool *pgxpool.Poo
 	if !hasTenants {
 		return err
 	}
-	letters, err := deadletter.New(pool, deadletter.Config{Schema: schema})
+	letters, err := letteradmin.New(pool, deadletter.Config{Schema: schema})
 	if err != nil {
 		return err
 	}

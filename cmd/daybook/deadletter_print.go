@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -66,7 +67,7 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 }
 
 // printBlockedKeys prints the number of each consumer's blocked partition keys.
-func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
+func printBlockedKeys(out io.Writer, status []parking.ConsumerStatus, now time.Time) error {
 	if len(status) == 0 {
 		return printLine(out, "no partition keys are blocked")
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/placement"
@@ -51,7 +52,7 @@ func (s *settings) ownedCommand(id uuid.UUID) owned {
 
 func (s *settings) ownedLetter(id uuid.UUID) owned {
 	return owned{"dead letter", id.String(), func(ctx context.Context, db pgsql.DB) ([]browse.Owner, error) {
-		letters, err := deadletter.New(db.(*pgxpool.Pool), deadletter.Config{Schema: s.schema})
+		letters, err := letteradmin.New(db.(*pgxpool.Pool), deadletter.Config{Schema: s.schema})
 		if err != nil {
 			return nil, err
 		}

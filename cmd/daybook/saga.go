@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -162,7 +163,7 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
-					names, err := admin.Names(cmd.Context(), db, admin.InSchema(s.schema))
+					names, err := sagatools.Names(cmd.Context(), db, admin.InSchema(s.schema))
 					if err != nil {
 						return err
 					}

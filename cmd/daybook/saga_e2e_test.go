@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -225,7 +226,7 @@ func TestPausedSagaBuffersReply(t *testing.T) {
 	d.startManager()
 	d.append("1", parcelOrdered{})
 	d.until("1", "the command is in the outbox", func(e admin.Explanation) bool {
-		return len(e.Commands) == 1 && e.Commands[0].Where == admin.WhereOutbox
+		return len(e.Commands) == 1 && e.Commands[0].Where == flow.WhereOutbox
 	})
 	wantContains(t, d.run("why", "delivery", "1"), `delivery "1" has been waiting for an answer to book`, "is in the outbox at position", "waiting for the dispatcher", "\nnext         ship\n")
 	d.run("pause", "delivery", "1", "--reason", "stocktaking", "--actor", "ann", "--wait")

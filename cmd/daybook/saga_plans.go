@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -120,7 +121,7 @@ func printRefusals(out io.Writer, p admin.Plan) {
 func printSagaPlan(out io.Writer, p admin.Plan, _ time.Time) error {
 	description := p.Action
 	if p.Step != "" {
-		description += " " + sanitize(p.StepText(), 200)
+		description += " " + sanitize(sagatools.StepText(p.Step, p.NoEffect), 200)
 	}
 	printf(out, "plan %s: %s, %s\nby %s at %s: %s\n%s\n", p.ID, description, sanitize(p.Selection, maxTextLength),
 		sanitize(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), sanitize(p.Reason, maxTextLength), sagaProgress(p))
@@ -137,7 +138,7 @@ func printSagaPlans(out io.Writer, plans []admin.Plan, now time.Time) error {
 	}
 	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "CREATED", "BY", "REASON", "SELECTION", "WAIT REASON")
 	for _, p := range plans {
-		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Saga, 60), p.Action, sanitize(orDash(p.StepText()), 80), p.State, p.Items,
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Saga, 60), p.Action, sanitize(orDash(sagatools.StepText(p.Step, p.NoEffect)), 80), p.State, p.Items,
 			p.Done, p.Refused, p.Left(), formatAge(p.CreatedAt, now), sanitize(p.Actor, 60), sanitize(p.Reason, 60), sanitize(p.Selection, 80), sanitize(orDash(p.Waits), 80))
 	}
 	return w.Flush()

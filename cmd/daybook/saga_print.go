@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -84,7 +85,7 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 		line(labelFirst(i, "dead letter"), "%s of %s v%d, %s: %s", l.ID, l.Consumer, l.Version, l.State, l.Error)
 	}
 	for i, a := range e.Actions {
-		text := fmt.Sprintf("%s %s %s by %s: %s; %s", a.At.Format(time.RFC3339), a.Action, a.StepText(), a.Actor, a.Reason, a.State)
+		text := fmt.Sprintf("%s %s %s by %s: %s; %s", a.At.Format(time.RFC3339), a.Action, sagatools.StepText(a.Step, a.NoEffect), a.Actor, a.Reason, a.State)
 		if a.Result != "" {
 			text += ": " + a.Result
 		}
@@ -190,7 +191,7 @@ func describeStep(s admin.StepInfo) string {
 	case !s.Until.IsZero():
 		name += " (waiting until " + s.Until.Format(time.RFC3339) + ")"
 	case s.State != "done" && s.State != "undone", s.LeftOut != "":
-		name += " (" + s.StateText() + ")"
+		name += " (" + sagatools.StateText(s) + ")"
 	}
 	if s.Marked {
 		name += " (manually)"
@@ -211,9 +212,9 @@ func describeCommand(c admin.CommandInfo, now time.Time) string {
 	if !c.ResentAt.IsZero() {
 		text += " and again " + c.ResentAt.Format(time.RFC3339)
 	}
-	text += ", " + c.WhereText(now)
+	text += ", " + sagatools.WhereText(c, now)
 	switch c.Where {
-	case admin.WhereDone, admin.WhereRefused, admin.WhereExpired, admin.WhereFailed: // WhereText already gives the result
+	case flow.WhereDone, flow.WhereRefused, flow.WhereExpired, flow.WhereFailed: // WhereText already gives the result
 	default:
 		if c.Closed {
 			text += "; its step has ended, but it may have run or may still be running"
@@ -308,10 +309,10 @@ func printSagaCounts(out io.Writer, shard string, counts []overview.Saga, now ti
 		overview.OnShard(shard, "daybook saga list SAGA --stuck"), overview.OnShard(shard, "daybook saga why SAGA KEY"))
 }
 
-// formatCapped formats a count that stops at [admin.CountsCap], and marks the cap as a lower bound.
+// formatCapped formats a count that stops at [flow.CountsCap], and marks the cap as a lower bound.
 func formatCapped(n int) string {
-	if n >= admin.CountsCap {
-		return fmt.Sprintf("%d+", admin.CountsCap)
+	if n >= flow.CountsCap {
+		return fmt.Sprintf("%d+", flow.CountsCap)
 	}
 	return fmt.Sprint(n)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -174,7 +175,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 		t.Helper()
 		runCommand(append([]string{"saga"}, append(args, "--reason", "x", "--wait")...)...)
 	}
-	commandDone := func(e admin.Explanation) bool { return len(e.Commands) > 0 && e.Commands[0].Where == admin.WhereDone }
+	commandDone := func(e admin.Explanation) bool { return len(e.Commands) > 0 && e.Commands[0].Where == flow.WhereDone }
 	for _, s := range []struct {
 		sagaName, mode string
 		provoke        func(key string) // runs after the instance has started

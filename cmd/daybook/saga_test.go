@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -142,8 +143,8 @@ func TestSagaList(t *testing.T) {
 	}
 	wantContains(t, out, "SAGA      RUNNING  COMPENSATING  STUCK  STUCK FOR  PAUSED  OVERDUE TIMERS  OVERDUE FOR\ncheckout  2        1             2      3h         0       1               1h\n",
 		"some sagas are stuck: see daybook saga list SAGA --stuck")
-	if formatCapped(admin.CountsCap) != "10000+" || formatCapped(9_999) != "9999" {
-		t.Errorf("got %s and %s, want 10000+ and 9999", formatCapped(admin.CountsCap), formatCapped(9_999))
+	if formatCapped(flow.CountsCap) != "10000+" || formatCapped(9_999) != "9999" {
+		t.Errorf("got %s and %s, want 10000+ and 9999", formatCapped(flow.CountsCap), formatCapped(9_999))
 	}
 }
 

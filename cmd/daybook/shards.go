@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -104,7 +105,7 @@ func (s *settings) selectShard(ctx context.Context) error {
 func (s *settings) warnOfOtherInboxes(ctx context.Context) error {
 	return s.withShards(ctx, func(c *placement.Cluster) error {
 		for _, shard := range slices.DeleteFunc(c.Names(), func(name string) bool { return name == s.shard }) {
-			letters, err := deadletter.New(c.Pools[shard], deadletter.Config{Schema: s.schema})
+			letters, err := letteradmin.New(c.Pools[shard], deadletter.Config{Schema: s.schema})
 			if err != nil {
 				return err
 			}

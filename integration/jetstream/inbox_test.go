@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -163,7 +164,7 @@ func TestInbox(t *testing.T) {
 	}
 	s.until("all unblocked messages are applied", s.inboxDB, noted, keys*numbers-(numbers-refused+1))
 	s.until("the inbox holds the blocked key's messages", s.inboxDB, "SELECT count(*)::int, $1::int FROM daybook.held WHERE NOT present", numbers-refused+1)
-	letters, err := deadletter.New(s.publisherDB, deadletter.Config{})
+	letters, err := letteradmin.New(s.publisherDB, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

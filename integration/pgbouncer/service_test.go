@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -222,7 +223,7 @@ func testDeadLetters(s service, name string, start func(recorder)) {
 		s.mustAppend(name, id, deposited{1})
 	}
 	applied("c1")
-	letters, err := deadletter.New(s.pool, deadletter.Config{})
+	letters, err := letteradmin.New(s.pool, deadletter.Config{})
 	check(s.T, err)
 	var page deadletter.Page
 	livetest.Eventually(s.T, "two dead letters", func() bool {

@@ -16,11 +16,11 @@
 //		fmt.Println(operation.State) // the last operation has the result
 //	}
 //
-// Tune the dispatcher with daybook.Config.Commands, which is a [dispatch.Config].
+// Tune the dispatcher with daybook.Config.Commands, which is a [Config].
 //
 // To send a command as part of your own transaction, call app.WithTx(tx).Enqueue, or [Enqueue] in a handler. To
-// receive the result as a message, name a topic with [bus.ReplyTo] and read it with [DecodeReply]. A slow handler can
-// report its progress with [Progress].
+// receive the result as a message, name a topic with [bus.ReplyTo]. A slow handler can report its
+// progress with [Progress].
 //
 // # Guarantees
 //

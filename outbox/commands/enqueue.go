@@ -15,12 +15,15 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Schema names the PostgreSQL schema of a store. The zero value means [outbox.DefaultSchema].
+// Topic is the outbox topic that carries commands.
+const Topic = wire.Topic
+
+// Schema names the PostgreSQL schema of a store. The zero value means "daybook".
 type Schema string
 
-// Enqueue calls [Schema.Enqueue] for the store in [outbox.DefaultSchema].
+// Enqueue calls [Schema.Enqueue] for the store in the schema "daybook".
 func Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
-	return Schema(outbox.DefaultSchema).Enqueue(ctx, tx, commands...)
+	return Schema("").Enqueue(ctx, tx, commands...)
 }
 
 // Enqueue stores commands in the caller's transaction, so they are executed only if tx commits. Create the commands
@@ -39,7 +42,7 @@ func Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 // The advice for [outbox.Schema.Enqueue] applies here too.
 func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 	messages := make([]outbox.Message, len(commands))
-	batch := keyed.NewBatch(tx, cmp.Or(string(s), string(outbox.DefaultSchema)))
+	batch := keyed.NewBatch(tx, cmp.Or(string(s), pgsql.DefaultSchema))
 	for i, c := range commands {
 		c, err := wire.AssignIdentity(ctx, c)
 		var m outbox.Message

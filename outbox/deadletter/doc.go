@@ -2,7 +2,7 @@
 //
 // Find the cause of a consumer's dead letters, deploy a fix, and redrive them. Error handling is omitted here.
 //
-//	letters, err := deadletter.New(pool, deadletter.Config{}) // on the App's database
+//	letters, err := app.DeadLetters()
 //	groups, err := letters.Groups(ctx, deadletter.Filter{Consumer: "orders"})
 //	plan, err := letters.Redrive(ctx, deadletter.OfGroup(groups[0].Fingerprint), deadletter.Options{Actor: "ops"})
 //
@@ -11,7 +11,7 @@
 // transient failure by itself. After a permanent failure or the last attempt, the dead letter is parked until an
 // operator acts.
 //
-// # With an App
+// # Settings and tools
 //
 // An App prunes closed dead letters and reports parked ones in its health. DeadLetters in daybook.Config holds the
 // settings. Operators use the web console or `daybook deadletter`. [Letters] does the same in code.
@@ -34,10 +34,6 @@
 //
 // [Letters.Discard] skips a message that can never succeed, and unblocks its key. [Letters.Undo] reverses a discard
 // until a later message of the key has been processed.
-//
-// # Without an App
-//
-// Call [Letters.Run] in at least one process to prune old dead letters, and alert on [Letters.Health].
 //
 // # Guarantees
 //

@@ -38,7 +38,7 @@ func withShop(f func(ctx context.Context, letters *deadletter.Letters, fix func(
 				return nil
 			}),
 		}}
-		app := daybook.New(pool, daybook.Config{Projections: projection.Config{Attempts: 1}, DeadLetters: deadletter.Config{Fresh: time.Millisecond}})
+		app := daybook.New(pool, daybook.Config{Projections: projection.Config{Attempts: 1}})
 		defer app.Close()
 		app.Project(bookings)
 		if err := app.Migrate(ctx); err != nil {
@@ -78,10 +78,10 @@ func poll(ctx context.Context, f func() (done bool, err error)) error {
 }
 
 // waitForParked waits until n partition keys are parked.
-func waitForParked(ctx context.Context, letters *deadletter.Letters, n int64) error {
+func waitForParked(ctx context.Context, letters *deadletter.Letters, n int) error {
 	return poll(ctx, func() (bool, error) {
-		status, err := letters.Status(ctx)
-		return len(status) == 1 && status[0].Parked == n, err
+		page, err := letters.List(ctx, deadletter.Filter{State: deadletter.Parked})
+		return len(page.Letters) == n, err
 	})
 }
 

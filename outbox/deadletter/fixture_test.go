@@ -40,7 +40,7 @@ func newFixture(t testing.TB, cfg Config) *fixture {
 	t.Helper()
 	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, pgstore.Config{})
-	letters, err := New(pool, cfg)
+	letters, err := tools.New(pool, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -251,3 +251,6 @@ func (fx *fixture) waitUntil(what, sql string, args ...any) {
 	fx.t.Helper()
 	livetest.Until(fx.t, fx.pool, what, sql, args...)
 }
+
+// tools has what App and the CLI call.
+var tools internals

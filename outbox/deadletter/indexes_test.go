@@ -91,7 +91,7 @@ func TestQueriesUseIndexes(t *testing.T) {
 	key := []any{"orders", 1, "", sample.Sequence}
 	fx.wantIndex("blocked key", blockedKeySQL, key)
 	fx.wantIndex("planned", plannedSQL, key)
-	timed("status", func(ctx context.Context) error { _, err := fx.letters.Status(ctx); return err })
+	timed("status", func(ctx context.Context) error { _, err := tools.Status(ctx, fx.letters); return err })
 	timed("preview of a group", func(ctx context.Context) error {
 		_, err := fx.letters.Preview(ctx, OfGroup(fingerprint))
 		return err

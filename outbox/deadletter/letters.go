@@ -15,8 +15,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -32,15 +34,15 @@ const (
 type Config struct {
 	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
-	// Retention is how long [Letters.Run] retains closed dead letters and finished plans. It should exceed the
-	// retention of the message source. Open dead letters are never pruned. Default 30 days.
+	// Retention is how long the App retains closed dead letters and finished plans. It should exceed the retention of
+	// the message source. Open dead letters are never pruned. Default 30 days.
 	Retention time.Duration
-	// AlarmAfter is how long a parked partition key may have been blocked before [Letters.Health] reports not ready. A
-	// negative value disables the alarm. Default 1 h.
+	// AlarmAfter is how long a parked partition key may have been blocked before App.Health reports its dead letters as
+	// not ready. A negative value disables the alarm. Default 1 h.
 	AlarmAfter time.Duration
-	// Every is the longest interval at which [Letters.Run] prunes and checks for alarms. Default 1 min.
+	// Every is the longest interval at which the App prunes and checks for alarms. Default 1 min.
 	Every time.Duration
-	// Fresh is how long [Letters.Status] caches its result, so that metric scrapes and health probes share one query.
+	// Fresh is how long App.Health caches the counts of blocked keys, so that frequent probes share one query.
 	// Default 5 s.
 	Fresh time.Duration
 	// Timeout is the PostgreSQL statement timeout for reads. Default 10 s.
@@ -50,20 +52,26 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Letters inspects and changes the dead letters of a store. It is safe for concurrent use, also by several processes: a
-// change commits only if the dead letter is still in the state that was read.
+// Letters inspects and changes the dead letters of a store. App.DeadLetters returns it. It is safe for concurrent use,
+// also by several processes: a change commits only if the dead letter is still in the state that was read.
 type Letters struct {
+	internalsPart
 	pool *pgxpool.Pool
 	cfg  Config
 
 	mu       sync.Mutex // held during the status query, so that concurrent callers share it
-	status   []ConsumerStatus
+	status   []parking.ConsumerStatus
 	statusAt time.Time
 }
 
+// internals has what only App and the tools call. Package internal/messaging/letteradmin reaches it through [Letters].
+type internals struct{}
+
+type internalsPart = inner.Part[internals]
+
 // New returns the Letters of the store in the database of pool. It does not connect. The error lists all invalid fields
 // of cfg.
-func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
+func (internals) New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
 	f := service.ConfigErrors{Prefix: "deadletter: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
 	service.NonNegative(&f, "Config.Retention", cfg.Retention, defaultRetention)

@@ -6,22 +6,18 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/app/instrument"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 const pruneBatch = 1000
 
-// Prune deletes the dead letters that were closed, and the plans that ended, more than olderThan ago. It returns the
+// prune deletes the dead letters that were closed, and the plans that ended, more than olderThan ago. It returns the
 // number of deleted dead letters. It never deletes open dead letters or the audit records of actions.
 //
-// Prune works in small transactions, which stay committed if ctx ends. If another process is pruning, it returns at
+// prune works in small transactions, which stay committed if ctx ends. If another process is pruning, it returns at
 // once.
-func (l *Letters) Prune(ctx context.Context, olderThan time.Duration) (int64, error) {
-	if olderThan < 0 {
-		return 0, check.Invalid("olderThan", olderThan.String(), "is negative", "use an age of 0 or more")
-	}
+func (l *Letters) prune(ctx context.Context, olderThan time.Duration) (int64, error) {
 	var total int64
 	for {
 		var deleted int64
@@ -48,27 +44,17 @@ func (l *Letters) lockName(operation string) string {
 
 // Run prunes with Config.Retention until ctx ends, and then returns nil. It logs a warning when a parked partition key
 // exceeds Config.AlarmAfter. After a failure it retries, and logs only the first of consecutive failures. Run may be
-// called in every process. An App calls it for you. Without an App, it opens one connection of its own, with the
-// settings of the pool.
-func (l *Letters) Run(ctx context.Context) error {
+// called in every process.
+func (in internals) Run(ctx context.Context, l *Letters) error {
 	reporter, leave := service.Reporter(ctx, l.cfg.Schema, l.pool)
 	defer leave()
-	worker := l
-	if env, _ := instrument.EnvFrom(ctx); env.Pool == nil {
-		pool, err := service.OpenSide(l.pool.Config())
-		if err != nil {
-			return l.wrap("prune", err)
-		}
-		defer pool.Close()
-		worker = &Letters{pool: pool, cfg: l.cfg}
-	}
 	alarmed := false
 	service.Periodic{
 		Every: l.cfg.Every, Logger: l.cfg.Logger, Reporter: reporter, Name: "dead letter pruning",
 		Failed: "pruning dead letters failed; retrying", Recovered: "pruning dead letters recovered",
 		Do: func(ctx context.Context) error {
-			_, err := worker.Prune(ctx, l.cfg.Retention)
-			switch h := worker.Health(ctx); {
+			_, err := l.prune(ctx, l.cfg.Retention)
+			switch h := in.Health(ctx, l); {
 			case !h.Ready && h.State == "parked" && !alarmed:
 				alarmed = true
 				l.cfg.Logger.Warn("partition keys parked for too long; redrive or discard their dead letters", "reason", h.Reason)

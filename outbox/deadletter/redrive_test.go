@@ -354,7 +354,7 @@ func TestRedriveDoesNotFetchSelectedIDs(t *testing.T) {
 	cfg.ConnConfig.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		return pgproto3.NewFrontend(io.TeeReader(r, &received), w)
 	}
-	l := must[*Letters](t)(New(livetest.Connect(t, cfg), Config{}))
+	l := must[*Letters](t)(tools.New(livetest.Connect(t, cfg), Config{}))
 	plan := must[Plan](t)(l.Redrive(t.Context(), Matching(Filter{Consumer: "orders"}), operator))
 	if plan.Items != letters || received.Len() >= letters*idBytes {
 		t.Errorf("%d items and %d bytes received, want %d and fewer than %d", plan.Items, received.Len(), letters, letters*idBytes)

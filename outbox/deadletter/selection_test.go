@@ -32,7 +32,7 @@ func TestSelectionsWorkInPoolerQueryModes(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		cfg := fx.pool.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
-		l := must[*Letters](t)(New(livetest.Connect(t, cfg), Config{}))
+		l := must[*Letters](t)(tools.New(livetest.Connect(t, cfg), Config{}))
 		group := OfGroup(must[[]Group](t)(l.Groups(ctx, Filter{}))[0].Fingerprint)
 		plan := must[Plan](t)(l.Redrive(ctx, group, operator))
 		livetest.Check(t, l.Cancel(ctx, plan.ID, operator))

@@ -14,37 +14,17 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// ConsumerStatus counts the blocked partition keys of one consumer version, for use in metrics.
-type ConsumerStatus struct {
-	Consumer string `json:"consumer"`
-	Version  int    `json:"version"`
-	// Retrying counts the keys with a scheduled retry, Parked those that wait for an operator, and Draining those whose
-	// queued messages are being processed.
-	Retrying int64 `json:"retrying"`
-	Parked   int64 `json:"parked"`
-	Draining int64 `json:"draining"`
-	// Queued is the number of messages known to be queued behind the failed ones.
-	Queued int64 `json:"queued"`
-	// Oldest is the earliest time at which one of the keys was blocked. OldestParked is the same for the parked keys.
-	// Each is zero if there is no such key.
-	Oldest       time.Time `json:"oldest,omitzero"`
-	OldestParked time.Time `json:"oldest_parked,omitzero"`
-	// Plans is the number of running plans.
-	Plans int `json:"plans"`
-}
-
 // Status returns the consumers that have blocked keys or running plans. Its cost depends on the number of blocked keys,
-// not of dead letters. The result is cached for Config.Fresh, so Status can be called on every metrics scrape. The
-// caller must not modify the result.
-func (l *Letters) Status(ctx context.Context) ([]ConsumerStatus, error) {
+// not of dead letters. The result is cached for Config.Fresh. The caller must not modify the result.
+func (internals) Status(ctx context.Context, l *Letters) ([]parking.ConsumerStatus, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.statusAt.IsZero() && time.Since(l.statusAt) < l.cfg.Fresh {
 		return l.status, nil
 	}
-	status, err := read(ctx, l, "status", func(tx pgx.Tx) ([]ConsumerStatus, error) {
+	status, err := read(ctx, l, "status", func(tx pgx.Tx) ([]parking.ConsumerStatus, error) {
 		rows, _ := tx.Query(ctx, l.sql(statusSQL))
-		return bulk.Collect(rows, func(s *ConsumerStatus) []any {
+		return bulk.Collect(rows, func(s *parking.ConsumerStatus) []any {
 			return []any{&s.Consumer, &s.Version, &s.Retrying, &s.Parked, &s.Draining, &s.Queued, &s.Oldest, &s.OldestParked, &s.Plans}
 		})
 	})
@@ -64,11 +44,11 @@ SELECT consumer, version, coalesce(p.retrying, 0), coalesce(p.parked, 0), coales
  ORDER BY consumer, version`
 
 // Health reports not ready if a parked partition key has been blocked for longer than Config.AlarmAfter, or if
-// [Letters.Status] fails. Use it for alerts, not for a readiness probe: the other keys still make progress, and every
+// Status fails. Use it for alerts, not for a readiness probe: the other keys still make progress, and every
 // process would report the same.
-func (l *Letters) Health(ctx context.Context) eventstore.Health {
+func (in internals) Health(ctx context.Context, l *Letters) eventstore.Health {
 	h := eventstore.Health{Component: "dead letters", Ready: true, State: "ok"}
-	status, err := l.Status(ctx)
+	status, err := in.Status(ctx, l)
 	if err != nil {
 		h.Ready, h.State, h.Reason = false, "unreachable", err.Error()
 		return h

@@ -19,7 +19,7 @@ import (
 func TestStatusAndHealth(t *testing.T) {
 	t.Parallel()
 	fx := newFixture(t, Config{Fresh: time.Nanosecond})
-	if h := fx.letters.Health(t.Context()); !h.Ready || h.State != "ok" || h.Reason != "" || len(h.Parts) != 0 {
+	if h := tools.Health(t.Context(), fx.letters); !h.Ready || h.State != "ok" || h.Reason != "" || len(h.Parts) != 0 {
 		t.Errorf("without dead letters: got %+v, want ready", h)
 	}
 	orders, bills := fx.worker("orders"), fx.worker("bills")
@@ -34,31 +34,31 @@ func TestStatusAndHealth(t *testing.T) {
 	id := bills.fail(a, "odd")
 	must[Plan](t)(fx.letters.Redrive(t.Context(), One(id), operator))
 
-	status := must[[]ConsumerStatus](t)(fx.letters.Status(t.Context()))
-	want := []ConsumerStatus{
+	status := must[[]parking.ConsumerStatus](t)(tools.Status(t.Context(), fx.letters))
+	want := []parking.ConsumerStatus{
 		{Consumer: "bills", Version: 1, Parked: 1, Oldest: fx.base, OldestParked: fx.base, Plans: 1},
 		{Consumer: "orders", Version: 1, Parked: 1, Retrying: 1, Queued: 1, Oldest: fx.base, OldestParked: fx.base},
 	}
 	if fmt.Sprint(status) != fmt.Sprint(want) {
 		t.Errorf("got\n%+v, want\n%+v", status, want)
 	}
-	h := fx.letters.Health(t.Context())
+	h := tools.Health(t.Context(), fx.letters)
 	if !h.Ready || len(h.Parts) != 2 || h.Parts[1].State != "parked" || !h.Parts[1].Ready {
 		t.Errorf("before AlarmAfter: got %+v, want ready with a parked part", h)
 	}
 	fx.exec(`UPDATE daybook.parked SET since = clock_timestamp() - interval '2 hours' WHERE consumer = 'orders' AND state = 'parked'`)
-	h = fx.letters.Health(t.Context())
+	h = tools.Health(t.Context(), fx.letters)
 	if h.Ready || h.State != "parked" || !h.Parts[0].Ready || h.Parts[1].Ready || time.Since(h.Since) < 2*time.Hour {
 		t.Errorf("after AlarmAfter: got %+v, want orders not ready", h)
 	}
 	wantText(t, h.Reason, "orders v1: keys waiting for an operator: 1", "deadletter groups")
-	never := must[*Letters](t)(New(fx.pool, Config{AlarmAfter: -1}))
-	if h := never.Health(t.Context()); !h.Ready {
+	never := must[*Letters](t)(tools.New(fx.pool, Config{AlarmAfter: -1}))
+	if h := tools.Health(t.Context(), never); !h.Ready {
 		t.Errorf("negative AlarmAfter: got %+v, want ready", h)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if h := fx.letters.Health(ctx); h.Ready || h.State != "unreachable" {
+	if h := tools.Health(ctx, fx.letters); h.Ready || h.State != "unreachable" {
 		t.Errorf("failed query: got %+v, want unreachable", h)
 	}
 }
@@ -68,15 +68,15 @@ func TestStatusIsCached(t *testing.T) {
 	t.Parallel()
 	fx := newFixture(t, Config{Fresh: time.Hour})
 	wk := fx.worker("orders")
-	if s := must[[]ConsumerStatus](t)(fx.letters.Status(t.Context())); len(s) != 0 {
+	if s := must[[]parking.ConsumerStatus](t)(tools.Status(t.Context(), fx.letters)); len(s) != 0 {
 		t.Fatalf("Status = %+v, want none", s)
 	}
 	wk.fail(fx.append("a", "x"), "odd")
-	if s := must[[]ConsumerStatus](t)(fx.letters.Status(t.Context())); len(s) != 0 {
+	if s := must[[]parking.ConsumerStatus](t)(tools.Status(t.Context(), fx.letters)); len(s) != 0 {
 		t.Errorf("second Status = %+v, want the cached empty result", s)
 	}
-	fresh := must[*Letters](t)(New(fx.pool, Config{}))
-	if s := must[[]ConsumerStatus](t)(fresh.Status(t.Context())); len(s) != 1 {
+	fresh := must[*Letters](t)(tools.New(fx.pool, Config{}))
+	if s := must[[]parking.ConsumerStatus](t)(tools.Status(t.Context(), fresh)); len(s) != 1 {
 		t.Errorf("Status of a new Letters = %+v, want 1 consumer", s)
 	}
 }
@@ -99,7 +99,7 @@ func TestPruneKeepsOpenDeadLetters(t *testing.T) {
 	fx.exec(`UPDATE daybook.letters SET closed_at = closed_at - interval '8 days' WHERE letter IN ($1, $2)`, closed[0], closed[1])
 	// An open dead letter survives even if a manual update gave it a closing time.
 	fx.exec(`UPDATE daybook.letters SET closed_at = '1970-01-01' WHERE letter = $1`, open)
-	if n := must[int64](t)(fx.letters.Prune(t.Context(), 7*24*time.Hour)); n != 2 {
+	if n := must[int64](t)(fx.letters.prune(t.Context(), 7*24*time.Hour)); n != 2 {
 		t.Errorf("pruned %d dead letters, want 2", n)
 	}
 	for i, id := range append(closed, open) {
@@ -108,7 +108,7 @@ func TestPruneKeepsOpenDeadLetters(t *testing.T) {
 			t.Errorf("Show of dead letter %d: got error %v, want only the first two pruned", i, err)
 		}
 	}
-	if n := must[int64](t)(fx.letters.Prune(t.Context(), 0)); n != 1 {
+	if n := must[int64](t)(fx.letters.prune(t.Context(), 0)); n != 1 {
 		t.Errorf("pruned %d dead letters, want 1", n)
 	}
 	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.redrives`); n != 1 {
@@ -117,15 +117,12 @@ func TestPruneKeepsOpenDeadLetters(t *testing.T) {
 	if err := fx.letters.Cancel(t.Context(), p.ID, operator); err != nil {
 		t.Fatal(err)
 	}
-	must[int64](t)(fx.letters.Prune(t.Context(), 0))
+	must[int64](t)(fx.letters.prune(t.Context(), 0))
 	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.redrives`); n != 0 {
 		t.Error("a cancelled plan was not pruned")
 	}
 	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.letter_actions`); n != 5 {
 		t.Errorf("got %d audit records, want 3 discards, a redrive and a cancel", n)
-	}
-	if _, err := fx.letters.Prune(t.Context(), -1); err == nil {
-		t.Error("Prune accepted a negative age")
 	}
 }
 
@@ -141,7 +138,7 @@ func TestPruneInBatches(t *testing.T) {
 	var total int64
 	for range 4 {
 		wg.Go(func() {
-			n, err := fx.letters.Prune(t.Context(), 30*24*time.Hour)
+			n, err := fx.letters.prune(t.Context(), 30*24*time.Hour)
 			mu.Lock()
 			defer mu.Unlock()
 			if total += n; err != nil {
@@ -150,7 +147,7 @@ func TestPruneInBatches(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	total += must[int64](t)(fx.letters.Prune(t.Context(), 30*24*time.Hour)) // a call that finds the lock taken returns early, so some may remain
+	total += must[int64](t)(fx.letters.prune(t.Context(), 30*24*time.Hour)) // a call that finds the lock taken returns early, so some may remain
 	if total != all || queryValue[int](fx, `SELECT count(*)::int FROM daybook.letters`) != 0 {
 		t.Errorf("pruned %d dead letters, want %d", total, all)
 	}
@@ -183,7 +180,7 @@ func TestRun(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { done <- fx.letters.Run(ctx) }()
+	go func() { done <- tools.Run(ctx, fx.letters) }()
 	waitForLog(t, &log, "partition keys parked for too long")
 	fx.waitUntil("old dead letters are pruned", `SELECT count(*) = 1 FROM daybook.letters`)
 	c := wk.set.Change()
@@ -214,7 +211,7 @@ func waitForLog(t testing.TB, log *livetest.LogBuffer, text string) {
 
 func TestConfig(t *testing.T) {
 	t.Parallel()
-	_, err := New(nil, Config{Retention: -1, Every: -1, Fresh: -1, Timeout: -1, Schema: "a\x00"})
+	_, err := tools.New(nil, Config{Retention: -1, Every: -1, Fresh: -1, Timeout: -1, Schema: "a\x00"})
 	if err == nil {
 		t.Fatal("New accepted an invalid Config")
 	}

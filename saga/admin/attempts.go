@@ -32,7 +32,7 @@ func (r *inspection) countAttempts(s flow.Step, d flow.Direction) AttemptCount {
 	switch {
 	case c.RepliedAt.IsZero():
 		failed += c.storedFailures
-	case c.Where == WhereDone, c.Where == WhereRefused: // the reply may be buffered, or an older release has handled it
+	case c.Where == flow.WhereDone, c.Where == flow.WhereRefused: // the reply may be buffered, or an older release has handled it
 		failed = max(failed, c.storedFailures)
 	}
 	failed += s.CountedFailures(d)
@@ -56,11 +56,11 @@ func (r *inspection) latestCommand(step string, d flow.Direction) CommandInfo {
 func hasSucceeded(s flow.Step, d flow.Direction, latest CommandInfo) bool {
 	switch {
 	case d == flow.Undo:
-		return latest.Where == WhereDone
+		return latest.Where == flow.WhereDone
 	case s.State == flow.Done:
-		return latest.Where == WhereDone || !s.Marked && !latest.ended() // an event can precede the reply
+		return latest.Where == flow.WhereDone || !s.Marked && !latest.ended() // an event can precede the reply
 	case s.State == flow.RetryLater, s.State == flow.Refused: // an event can fail a command that was executed
 		return false
 	}
-	return latest.Where == WhereDone
+	return latest.Where == flow.WhereDone
 }

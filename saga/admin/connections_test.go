@@ -29,7 +29,7 @@ func TestOperationsWorkInPoolerQueryModes(t *testing.T) {
 				t.Errorf("%v: list of %s: %+v, %v", mode, f, page, err)
 			}
 		}
-		if names, err := Names(ctx, o.DB); err != nil || !slices.Equal(names, []string{"checkout"}) {
+		if names, err := (internals{}).Names(ctx, o.DB); err != nil || !slices.Equal(names, []string{"checkout"}) {
 			t.Errorf("%v: names %q, %v", mode, names, err)
 		}
 		if counts, err := Counts(ctx, o.DB); err != nil || len(counts) != 1 || counts[0].Running != 1 {

@@ -14,9 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// CountsCap is the largest number that [Counts] reports. A count of CountsCap means that many or more.
-const CountsCap = 10_000
-
 // Count summarizes the unfinished instances of a saga.
 type Count struct {
 	Saga string `json:"saga"`
@@ -33,7 +30,7 @@ type Count struct {
 	OverdueSince time.Time `json:"overdue_since,omitzero"`
 }
 
-// Counts summarizes up to 100 sagas that have instances, sorted by name. Each number stops at [CountsCap]. It accepts
+// Counts summarizes up to 100 sagas that have instances, sorted by name. Each number stops at 10,000. It accepts
 // [InSchema], [At] and [OverdueAfter].
 func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, error) {
 	o := applyOptions(options)
@@ -44,7 +41,7 @@ func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, erro
 			c := &counts[n]
 			c.Saga = name
 			var unmarked bool
-			err := tx.QueryRow(ctx, o.sql(countsSQL), name, store.TimerQueue(name), CountsCap, o.clock(), stallThreshold,
+			err := tx.QueryRow(ctx, o.sql(countsSQL), name, store.TimerQueue(name), flow.CountsCap, o.clock(), stallThreshold,
 				o.overdue, store.EventsConsumer(name), store.RepliesConsumer(name)).
 				Scan(bulk.Into(&c.Running, &c.Compensating, &c.Stuck, &c.StuckSince, &c.Paused, &c.Timers, &c.OverdueSince, &unmarked)...)
 			if err == nil && unmarked {
@@ -86,7 +83,7 @@ func (o settings) countUnmarked(ctx context.Context, tx pgx.Tx, c *Count) error 
 		if n < 0 {
 			continue
 		}
-		c.Stuck = min(c.Stuck+1, CountsCap)
+		c.Stuck = min(c.Stuck+1, flow.CountsCap)
 		if since := all[n].Since; c.StuckSince.IsZero() || since.Before(c.StuckSince) {
 			c.StuckSince = since
 		}
@@ -95,7 +92,7 @@ func (o settings) countUnmarked(ctx context.Context, tx pgx.Tx, c *Count) error 
 }
 
 // Names returns the sorted names of up to 100 installed sagas and up to 100 sagas with instances. It accepts [InSchema].
-func Names(ctx context.Context, db DB, options ...ExplainOption) ([]string, error) {
+func (internals) Names(ctx context.Context, db DB, options ...ExplainOption) ([]string, error) {
 	o := applyOptions(options)
 	return read(ctx, db, &o, "names", func(tx pgx.Tx) ([]string, error) {
 		rows, _ := tx.Query(ctx, o.sql(`(`+sagaNamesSQL+`) UNION (`+registry.SagasSQL+` LIMIT $1) ORDER BY 1`), 100)

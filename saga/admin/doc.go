@@ -14,10 +14,8 @@
 //		fmt.Println(p.Remedy, p.Commands)
 //	}
 //
-// [List] returns the instances that match a [Filter], a page at a time, [Summarize] describes given instances in the same
-// form, and [Counts] counts those of every saga. If the store is not
-// in the default schema, add the option [InSchema]. Nothing else differs between a saga that an App runs and one that runs in
-// your own saga.Manager.
+// [List] returns the instances that match a [Filter], a page at a time, and [Counts] counts those of every saga. If the
+// store is not in the default schema, add the option [InSchema].
 //
 // # Acting on instances
 //

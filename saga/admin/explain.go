@@ -141,7 +141,7 @@ func (r *inspection) awaitedCommands() []CommandInfo {
 			if !c.ended() {
 				all = append(all, c)
 			}
-		case s.IsSibling() && c.Where == WhereDone: // a release without siblings delivers the success, and leaves the step waiting
+		case s.IsSibling() && c.Where == flow.WhereDone: // a release without siblings delivers the success, and leaves the step waiting
 		case s.State == flow.Waiting && c.Direction == string(flow.Do) && c.Intent == s.Intent && r.row.state == string(flow.Running) && !r.isInStoppedChild(s.Name),
 			s.State == flow.Waiting && c.Direction == string(flow.End) && c.Intent == s.Intent,
 			s.State == flow.Undoing && c.Direction == string(flow.Undo) && c.Intent == s.UndoIntent:

@@ -83,7 +83,7 @@ func (r *inspection) sentCommands(e Explanation) string {
 		}
 	}
 	for _, c := range all {
-		if len(e.Problems) > 0 && e.Problems[0].concerns(c.Step) && (e.Reason == ReasonOutboxBlocked || e.Reason == ReasonReplyOverdue || c.Where == WhereSetAside) {
+		if len(e.Problems) > 0 && e.Problems[0].concerns(c.Step) && (e.Reason == ReasonOutboxBlocked || e.Reason == ReasonReplyOverdue || c.Where == flow.WhereSetAside) {
 			continue
 		}
 		if e.Reason == ReasonRetrying && c.retrying() && (slices.Contains(e.Problems[0].Items, c.Step) || e.Text == r.describeRetry(c)) {
@@ -101,7 +101,7 @@ func (r *inspection) sentCommands(e Explanation) string {
 		if c.ResentAt.After(c.SentAt) {
 			sent = "sent again"
 		}
-		text += fmt.Sprintf("; %s was %s at %s and %s", describeCommand(c), sent, formatTime(c.sent()), c.WhereText(r.now))
+		text += fmt.Sprintf("; %s was %s at %s and %s", describeCommand(c), sent, formatTime(c.sent()), c.whereText(r.now))
 	}
 	if count > sentenceCommands {
 		text += "; and " + formatCount(count-sentenceCommands, "other command")

@@ -127,7 +127,7 @@ func TestErrorOfARetriedCommandIsToldOnce(t *testing.T) {
 		for _, name := range steps {
 			r.progress.Steps = append(r.progress.Steps, waiting(name, noon))
 			r.commands = append(r.commands, CommandInfo{
-				Type: "Reserve", Step: name, Direction: string(flow.Do), Intent: 1, SentAt: noon, Where: WhereRunning, Failures: 10, Reason: "busy",
+				Type: "Reserve", Step: name, Direction: string(flow.Do), Intent: 1, SentAt: noon, Where: flow.WhereRunning, Failures: 10, Reason: "busy",
 			})
 		}
 		if e := r.explain(); e.Reason != ReasonRetrying || strings.Count(e.Sentence, "has failed 10 times (busy)") != 1 {

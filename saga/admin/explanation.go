@@ -171,7 +171,7 @@ type StepInfo struct {
 
 // StateText formats the step's state and its cause. If a "refused" step ran out of attempts, its external outcome is
 // unknown, and the text reads like "given up: attempts_exhausted: the bank is unavailable".
-func (s StepInfo) StateText() string {
+func (internals) StateText(s StepInfo) string {
 	verb, why := s.State, s.Text
 	if verb == string(flow.Refused) {
 		verb, why = describeRefusal(s.Text)
@@ -248,6 +248,3 @@ type ActionInfo struct {
 	// NoEffect reports an answer which says that the step had no effect.
 	NoEffect bool `json:"no_effect,omitempty"`
 }
-
-// StepText returns Step, with a note if the action says that it had no effect.
-func (a ActionInfo) StepText() string { return stepText(a.Step, a.NoEffect) }

@@ -29,7 +29,7 @@ func TestStepThatFailedRepeatedlyIsNotCalledRefused(t *testing.T) {
 		"failed 3 times, at last: 503":          "given up: failed 3 times; last error: 503",
 		"refused: failed 2 times, at last: 503": "refused: failed 2 times, at last: 503",
 	} {
-		if got := (StepInfo{State: "refused", Text: text}).StateText(); got != want {
+		if got := (internals{}).StateText(StepInfo{State: "refused", Text: text}); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -22,45 +22,29 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// Whereabouts is the delivery state of a command.
-type Whereabouts string
-
-// The delivery states.
-const (
-	WhereOutbox    Whereabouts = "outbox"    // stored and without a result; it may be running, unless WaitsFor is set
-	WherePublished Whereabouts = "published" // published by the relay and without a result; it may be running
-	WhereRunning   Whereabouts = "running"   // known to have started, or waiting for a retry
-	WhereDone      Whereabouts = "done"      // executed
-	WhereRefused   Whereabouts = "refused"   // rejected by its handler
-	WhereExpired   Whereabouts = "expired"   // cancelled before it took effect in the store
-	WhereFailed    Whereabouts = "failed"    // abandoned by the dispatcher
-	WhereSetAside  Whereabouts = "set aside" // blocked: it, or an earlier command of its key, is a dead letter of the relay
-	WhereUnknown   Whereabouts = "unknown"   // no longer in the outbox, result unknown
-)
-
 // CommandInfo describes a command that an instance sent.
 type CommandInfo struct {
-	ID         uuid.UUID   `json:"id"`
-	Step       string      `json:"step"`
-	Direction  string      `json:"direction"` // "do", "undo", "end"
-	Intent     int         `json:"intent"`
-	Undoes     uuid.UUID   `json:"undoes,omitzero"`
-	Type       string      `json:"type"`
-	Target     string      `json:"target,omitempty"`
-	SentAt     time.Time   `json:"sent_at"`
-	ResentAt   time.Time   `json:"resent_at,omitzero"` // the time of the latest resend
-	Where      Whereabouts `json:"where"`
-	Closed     bool        `json:"closed,omitempty"`   // its step has ended; it may have run, or may still be running
-	Position   string      `json:"position,omitempty"` // its position in the outbox
-	Behind     int         `json:"behind,omitempty"`   // the number of earlier commands waiting in its partition
-	Code       string      `json:"code,omitempty"`     // the result code
-	Reason     string      `json:"reason,omitempty"`
-	StartedAt  time.Time   `json:"started_at,omitzero"` // start of execution, if known
-	Failures   int         `json:"failures,omitempty"`  // failed attempts of a command that is being retried; Reason is the latest error
-	RetryAt    time.Time   `json:"retry_at,omitzero"`   // its next attempt
-	FinishedAt time.Time   `json:"finished_at,omitzero"`
-	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
-	Letter     uuid.UUID   `json:"letter,omitzero"`     // the relay's dead letter that blocks it
+	ID         uuid.UUID        `json:"id"`
+	Step       string           `json:"step"`
+	Direction  string           `json:"direction"` // "do", "undo", "end"
+	Intent     int              `json:"intent"`
+	Undoes     uuid.UUID        `json:"undoes,omitzero"`
+	Type       string           `json:"type"`
+	Target     string           `json:"target,omitempty"`
+	SentAt     time.Time        `json:"sent_at"`
+	ResentAt   time.Time        `json:"resent_at,omitzero"` // the time of the latest resend
+	Where      flow.Whereabouts `json:"where"`              // "outbox", "published", "running", "done", "refused", "expired", "failed", "set aside" or "unknown"
+	Closed     bool             `json:"closed,omitempty"`   // its step has ended; it may have run, or may still be running
+	Position   string           `json:"position,omitempty"` // its position in the outbox
+	Behind     int              `json:"behind,omitempty"`   // the number of earlier commands waiting in its partition
+	Code       string           `json:"code,omitempty"`     // the result code
+	Reason     string           `json:"reason,omitempty"`
+	StartedAt  time.Time        `json:"started_at,omitzero"` // start of execution, if known
+	Failures   int              `json:"failures,omitempty"`  // failed attempts of a command that is being retried; Reason is the latest error
+	RetryAt    time.Time        `json:"retry_at,omitzero"`   // its next attempt
+	FinishedAt time.Time        `json:"finished_at,omitzero"`
+	RepliedAt  time.Time        `json:"replied_at,omitzero"` // when the saga received the result
+	Letter     uuid.UUID        `json:"letter,omitzero"`     // the relay's dead letter that blocks it
 
 	// Answer is "refused" or "failed" if the command was executed, and an event or an operator then gave its step that result.
 	Answer string `json:"answer,omitempty"`
@@ -97,16 +81,16 @@ func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Ti
 
 // ended reports whether the result is known.
 func (c CommandInfo) ended() bool {
-	return c.Where == WhereDone || c.Where == WhereRefused || c.Where == WhereExpired || c.Where == WhereFailed
+	return c.Where == flow.WhereDone || c.Where == flow.WhereRefused || c.Where == flow.WhereExpired || c.Where == flow.WhereFailed
 }
 
 // blockedAtRelay reports whether the command, or an earlier one of its key, is a dead letter of the relay.
-func (c CommandInfo) blockedAtRelay() bool { return c.Where == WhereSetAside && !c.Closed }
+func (c CommandInfo) blockedAtRelay() bool { return c.Where == flow.WhereSetAside && !c.Closed }
 
 // inTransit reports whether the command is in the outbox without a result. The dispatcher records no start, so the
 // command may be running.
 func (c CommandInfo) inTransit() bool {
-	return (c.Where == WhereOutbox || c.Where == WherePublished) && !c.Closed
+	return (c.Where == flow.WhereOutbox || c.Where == flow.WherePublished) && !c.Closed
 }
 
 // retrying reports whether the dispatcher holds the command for another attempt.
@@ -129,15 +113,15 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 		}
 		c.storedFailures = failures
 		c.dispatcher = r.consumers[dispatcherName]
-		if c.Where = Whereabouts(state); c.ended() {
+		if c.Where = flow.Whereabouts(state); c.ended() {
 			c.qualifyReason()
 			return c, err
 		}
-		switch c.Where = Whereabouts(operation); {
+		switch c.Where = flow.Whereabouts(operation); {
 		case c.ended():
 			c.Code, c.Reason = code, reason
 			c.qualifyReason()
-		case c.Where != WhereRunning:
+		case c.Where != flow.WhereRunning:
 			c.Where = ""
 		case failures > 0:
 			c.Failures, c.RetryAt, c.Reason = failures, retryAt, reason
@@ -159,7 +143,7 @@ func (r *inspection) addAnswers(commands []CommandInfo) {
 			n := slices.IndexFunc(commands, func(c CommandInfo) bool {
 				return c.Step == h.Step && c.Direction == string(flow.Do) && c.Intent == intent
 			})
-			if n >= 0 && commands[n].Where == WhereDone {
+			if n >= 0 && commands[n].Where == flow.WhereDone {
 				commands[n].Answer = h.Kind
 			}
 		}
@@ -170,7 +154,7 @@ func (r *inspection) addAnswers(commands []CommandInfo) {
 // last delivery: an earlier attempt may have failed, or its process may have crashed.
 func (c *CommandInfo) qualifyReason() {
 	const denial = "was not executed"
-	if (c.Where == WhereExpired || c.Code == "saga_over" || c.Code == "target_hung") && strings.Contains(c.Reason, denial) {
+	if (c.Where == flow.WhereExpired || c.Code == "saga_over" || c.Code == "target_hung") && strings.Contains(c.Reason, denial) {
 		c.Reason = strings.Replace(c.Reason, denial, "was dropped", 1) + "; an earlier attempt may have had an effect"
 	}
 }
@@ -202,10 +186,10 @@ func (r *inspection) locateCommands(ctx context.Context) error {
 		if c.Where != "" {
 			continue
 		}
-		c.Where = WhereUnknown
+		c.Where = flow.WhereUnknown
 		if searched++; searched > maxLocated {
 			if r.isItem(c.Step) && !c.Closed { // it is queued with the items that were searched for
-				c.Where = WhereOutbox
+				c.Where = flow.WhereOutbox
 			}
 			continue
 		}
@@ -225,7 +209,7 @@ func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	if r.relayed {
 		err := r.tx.QueryRow(ctx, r.sql(relayDeadLetterSQL), relayName, r.consumers[relayName].version, key, c.sent()).Scan(&c.Letter)
 		if err == nil {
-			c.Where = WhereSetAside
+			c.Where = flow.WhereSetAside
 		}
 		if !errors.Is(err, pgx.ErrNoRows) {
 			return err
@@ -236,15 +220,15 @@ func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	case err != nil:
 		return err
 	case position == 0 && examined == maxSearched: // the command is further back in the queue than the search reached
-		c.Where, c.Behind = WhereOutbox, examined
+		c.Where, c.Behind = flow.WhereOutbox, examined
 	case position == 0:
 	case r.relayed && position <= r.checkpoints[relayName][partition]:
-		c.Where = WherePublished
+		c.Where = flow.WherePublished
 	case r.relayed:
-		c.Where = WhereOutbox
+		c.Where = flow.WhereOutbox
 		_, _, err = r.searchOutbox(ctx, c, relayName, partition)
 	default:
-		c.Where = WhereOutbox
+		c.Where = flow.WhereOutbox
 	}
 	return err
 }
@@ -280,9 +264,9 @@ SELECT l.letter FROM (` + parking.OpenSQL + `) l WHERE l.consumer = $1 AND l.ver
    AND l.recorded_at <= $4 ORDER BY l.position LIMIT 1`
 )
 
-// WhereText describes the delivery state as a predicate, such as "is in the outbox at position 77, queued or already
+// whereText describes the delivery state as a predicate, such as "is in the outbox at position 77, queued or already
 // running". The text is safe for a terminal.
-func (c CommandInfo) WhereText(now time.Time) string {
+func (c CommandInfo) whereText(now time.Time) string {
 	at := func(t time.Time) string {
 		if t.IsZero() {
 			return ""
@@ -294,7 +278,7 @@ func (c CommandInfo) WhereText(now time.Time) string {
 		why = " (" + joinReason(sanitize(c.Code, 60), sanitize(c.Reason, 300)) + ")"
 	}
 	switch c.Where {
-	case WhereOutbox:
+	case flow.WhereOutbox:
 		if c.WaitsFor != "" {
 			return c.waitText()
 		}
@@ -309,9 +293,9 @@ func (c CommandInfo) WhereText(now time.Time) string {
 			text += " behind " + formatCount(c.Behind, "other command")
 		}
 		return text + ", " + c.describeQueued()
-	case WherePublished:
+	case flow.WherePublished:
 		return "is published (position " + c.Position + "), and is " + c.describeQueued()
-	case WhereRunning:
+	case flow.WhereRunning:
 		if c.Failures > 0 && c.WaitsFor != "" && c.WaitsFor != string(queue.ForRetry) {
 			return fmt.Sprintf("has failed %s%s; attempt %d %s", formatTimes(c.Failures), why, c.Failures+1, c.waitText())
 		}
@@ -319,18 +303,18 @@ func (c CommandInfo) WhereText(now time.Time) string {
 			return fmt.Sprintf("has failed %s%s; attempt %d is due%s", formatTimes(c.Failures), why, c.Failures+1, at(c.RetryAt))
 		}
 		return "has been running since " + formatSince(c.StartedAt, now)
-	case WhereDone:
+	case flow.WhereDone:
 		if c.Answer != "" {
 			return "was executed" + at(c.FinishedAt) + ", and answered as " + c.Answer
 		}
 		return "was executed" + at(c.FinishedAt)
-	case WhereRefused:
+	case flow.WhereRefused:
 		return "was refused" + at(c.FinishedAt) + why
-	case WhereExpired:
+	case flow.WhereExpired:
 		return "has expired" + at(c.FinishedAt) + why
-	case WhereFailed:
+	case flow.WhereFailed:
 		return "was given up by the dispatcher" + at(c.FinishedAt) + why
-	case WhereSetAside:
+	case flow.WhereSetAside:
 		return "cannot be published because of dead letter " + c.Letter.String()
 	}
 	return "has left the outbox, and its result is unknown"

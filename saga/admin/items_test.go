@@ -26,8 +26,8 @@ func TestItemsWithDeadlinesAreNotOverdue(t *testing.T) {
 	if len(e.Problems) > 0 || len(e.Commands) != maxTimers+1 || len(e.Timers) != maxTimers {
 		t.Errorf("got %d commands, %d timers and the problems %+v", len(e.Commands), len(e.Timers), e.Problems)
 	}
-	if where := e.Commands[0].Where; where != WhereOutbox {
-		t.Errorf("a command that was not searched for is %q, want %q", where, WhereOutbox)
+	if where := e.Commands[0].Where; where != flow.WhereOutbox {
+		t.Errorf("a command that was not searched for is %q, want %q", where, flow.WhereOutbox)
 	}
 }
 

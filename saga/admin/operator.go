@@ -46,6 +46,8 @@ type Operator struct {
 	// Expect is the most instances that the selection may match, typically the count from [Operator.Preview]. If it
 	// matches more, the action is refused. Zero means any number.
 	Expect int
+
+	internalsPart
 }
 
 // Retry runs a step now. A command that is awaiting its answer is sent again with the same ID. A failed or stuck
@@ -242,12 +244,8 @@ func (o Operator) Retire(ctx context.Context, saga string) error {
 	})
 }
 
-// Installed describes a saga or reactor: its Name, the event Types that it reads (empty for a reactor), whether it is
-// Retired, and whether it has Unfinished instances or dead letters.
-type Installed = store.Installed
-
 // ListInstalled returns the sagas and reactors of a store, ordered by name. Only the option [InSchema] applies.
-func ListInstalled(ctx context.Context, db *pgxpool.Pool, opts ...ExplainOption) ([]Installed, error) {
+func (internals) ListInstalled(ctx context.Context, db *pgxpool.Pool, opts ...ExplainOption) ([]store.Installed, error) {
 	schema := applyOptions(opts).schema
 	all, err := store.ListInstalled(ctx, db, schema)
 	return all, wrapError("list the installed sagas", schema, err)

@@ -52,10 +52,8 @@ type PlanItem struct {
 	Result string `json:"result"` // the reason for the refusal
 }
 
-// StepText returns Step, with a note if the action says that it had no effect.
-func (p Plan) StepText() string { return stepText(p.Step, p.NoEffect) }
-
-func stepText(step string, noEffect bool) string {
+// StepText formats the step of a plan or an action, and whether it is declared to have had no effect.
+func (internals) StepText(step string, noEffect bool) string {
 	if noEffect {
 		return step + " (it had no effect)"
 	}

@@ -213,7 +213,7 @@ func (r *inspection) deadLetterProblems() []Problem {
 		if c.blockedAtRelay() {
 			all = append(all, Problem{
 				Reason: ReasonDeadLetter, Step: c.Step, Since: c.sent(), Remedy: "remove the cause and redrive the dead letter", Commands: show(c.Letter),
-				Letter: c.Letter, Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now)),
+				Letter: c.Letter, Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.whereText(r.now)),
 			})
 		}
 	}
@@ -276,5 +276,5 @@ func (r *inspection) describeRetry(c CommandInfo) string {
 	if s := r.step(c.Step); s != nil {
 		c.Failures = max(c.Failures, r.countAttempts(*s, flow.Direction(c.Direction)).Failed)
 	}
-	return describeCommand(c) + " " + c.WhereText(r.now)
+	return describeCommand(c) + " " + c.whereText(r.now)
 }

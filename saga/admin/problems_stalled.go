@@ -25,7 +25,7 @@ func (r *inspection) stalledCommands() []Problem {
 			consumer := cmp.Or(c.head.consumer, dispatcherName)
 			if p, blocked := r.stalledConsumer(consumer, c.sent()); blocked {
 				p.Step = c.Step
-				p.Text = fmt.Sprintf("%s, sent at %s, %s; the %s %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), consumerRole(consumer), p.Text)
+				p.Text = fmt.Sprintf("%s, sent at %s, %s; the %s %s", sanitize(c.Type, 100), formatTime(c.sent()), c.whereText(r.now), consumerRole(consumer), p.Text)
 				if h := c.head; h.position != "" {
 					p.Text += fmt.Sprintf("; the oldest command waiting in its partition is %s %s, position %s, since %s",
 						sanitize(h.commandType, 100), h.id, h.position, formatSince(h.recordedAt, r.now))
@@ -35,7 +35,7 @@ func (r *inspection) stalledCommands() []Problem {
 		case c.resultPending():
 			if p, blocked := r.stalledConsumer(store.RepliesConsumer(r.row.saga), c.FinishedAt); blocked {
 				p.Step = c.Step
-				p.Text = fmt.Sprintf("%s, sent at %s, %s; the saga has not received that result: its manager %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), p.Text)
+				p.Text = fmt.Sprintf("%s, sent at %s, %s; the saga has not received that result: its manager %s", sanitize(c.Type, 100), formatTime(c.sent()), c.whereText(r.now), p.Text)
 				all = append(all, p)
 			}
 		}
@@ -202,7 +202,7 @@ func (r *inspection) overdueReplies() []Problem {
 		}
 		p := Problem{
 			Reason: ReasonReplyOverdue, Step: c.Step, Since: c.sent(),
-			Text: fmt.Sprintf("%s was sent at %s and %s; no answer has arrived", describeCommand(c), formatSince(c.sent(), r.now), c.WhereText(r.now)),
+			Text: fmt.Sprintf("%s was sent at %s and %s; no answer has arrived", describeCommand(c), formatSince(c.sent(), r.now), c.whereText(r.now)),
 		}
 		if c.Direction == string(flow.Undo) {
 			r.offer(&p, "retry, which resends the command with the same ID; or mark the step as undone", offered{"retry", c.Step}, offered{"mark", c.Step})

@@ -136,7 +136,7 @@ func (r *inspection) adviseOnStep(p *Problem, step *flow.Step) {
 // It reads the command's code, which an erasure keeps.
 func (r *inspection) metClosedStream(step string, undo bool, intent int) bool {
 	return slices.ContainsFunc(r.commands, func(c CommandInfo) bool {
-		closed := c.Where == WhereRefused && (c.Code == "stream_closed" || c.Code == "stream_deleted")
+		closed := c.Where == flow.WhereRefused && (c.Code == "stream_closed" || c.Code == "stream_deleted")
 		return closed && c.Step == step && c.Intent == intent && (c.Direction == string(flow.Undo)) == undo
 	})
 }

@@ -72,7 +72,7 @@ func (s Summary) Detail() string {
 
 // Summarize describes some runs of a saga as [List] would. keys and runs are parallel, and a run that does not exist is
 // left out. It accepts the options of List.
-func Summarize(ctx context.Context, db DB, saga string, keys []string, runs []int, options ...ExplainOption) ([]Summary, error) {
+func (internals) Summarize(ctx context.Context, db DB, saga string, keys []string, runs []int, options ...ExplainOption) ([]Summary, error) {
 	if err := checkNames(saga, keys...); err != nil {
 		return nil, err
 	}

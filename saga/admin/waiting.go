@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/dispatch/queue"
+	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
 // This file has the commands that wait in the table queued_commands. The dispatcher's checkpoint may have passed them, and
@@ -38,7 +39,7 @@ func (r *inspection) locateWaiting(ctx context.Context) error {
 			c.WaitsFor = string(w.Cause)
 		}
 		if c.Where == "" || c.WaitsFor != "" && c.Failures == 0 { // an interrupted attempt leaves its operation running
-			c.Where = WhereOutbox
+			c.Where = flow.WhereOutbox
 		}
 	}
 	return err
@@ -74,7 +75,7 @@ func describeWait(cause queue.Cause) string {
 	return "waits for a free worker"
 }
 
-// waitText is [CommandInfo.WhereText] for a command that waits in the table without a failed attempt.
+// waitText is [CommandInfo.whereText] for a command that waits in the table without a failed attempt.
 func (c CommandInfo) waitText() string {
 	if a := c.wait.Ahead; a.Cause != "" {
 		return fmt.Sprintf("waits behind %s %s, which %s", sanitize(a.Type, 100), a.ID, describeWait(a.Cause))
@@ -88,7 +89,7 @@ func (c CommandInfo) waitText() string {
 // stalledInTable reports whether a command in the table has lacked a dispatcher or a handler for stallThreshold. Other
 // waits are intended, or end by themselves. The dispatcher commits nothing during them.
 func (r *inspection) stalledInTable(c CommandInfo) (p Problem, stalled bool) {
-	text := fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now))
+	text := fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.whereText(r.now))
 	switch d := c.dispatcher; {
 	case d.lacksWorker():
 		since := c.sent()

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -75,7 +76,7 @@ SELECT (SELECT count(*) FROM daybook.saga_commands WHERE state = 'refused') = 3
        = ARRAY['saga-call-replies', 'saga-mixed-replies'] COLLATE "C"`)
 
 	covered.Store(true)
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	for _, consumer := range []string{"saga-call-replies", "saga-mixed-replies"} {
 		_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: consumer}), deadletter.Options{Actor: "operator", Reason: "test"})

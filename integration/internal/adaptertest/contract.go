@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/integration/internal/topictest"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
@@ -157,7 +158,7 @@ func relayAndInboxes(t *testing.T, b outbox.Broker) {
 	relay, err := delivery.NewRelay(pool, store.Outbox(), b, delivery.Config{RetryBase: time.Hour, RetryCap: time.Hour})
 	check(t, err)
 	defer livetest.Start(t, relay.Run)()
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	check(t, err)
 	livetest.Eventually(t, "the large message is parked", func() bool {
 		page, err := letters.List(t.Context(), deadletter.Filter{State: deadletter.Parked})

@@ -20,6 +20,8 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
+	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -196,12 +198,12 @@ func (f follower) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, ed
 // startSagas installs new sagas, and resumes those that the code has again. Neither processes the stored events, unless a
 // new one is declared with saga.FromBeginning.
 func (f follower) startSagas(ctx context.Context, pool *pgxpool.Pool, head eventstore.Position) error {
-	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(f.Schema))
+	installed, err := sagatools.ListInstalled(ctx, pool, admin.InSchema(f.Schema))
 	if err != nil {
 		return err
 	}
 	for name, definitions := range f.Program.SagaVersions() {
-		i := slices.IndexFunc(installed, func(s admin.Installed) bool { return s.Name == name })
+		i := slices.IndexFunc(installed, func(s store.Installed) bool { return s.Name == name })
 		if i < 0 {
 			err = sagamanager.Schema(f.Schema).Install(ctx, pool, withDefaultStart(definitions)...)
 		} else if installed[i].Retired {

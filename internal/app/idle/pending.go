@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/mirror"
 	"github.com/daybook-go/daybook/internal/projection/versions"
@@ -175,7 +176,7 @@ func (load *Workload) consumerWork(ctx context.Context, c postgres.ConsumerStatu
 func (load *Workload) blockedWork(ctx context.Context, w progress.Work) (progress.Work, error) {
 	w.Kind = progress.Retrying
 	ref := w.Consumer
-	letters, err := deadletter.New(load.Pool, load.DeadLetters)
+	letters, err := letteradmin.New(load.Pool, load.DeadLetters)
 	if err != nil {
 		return noWork, err
 	}

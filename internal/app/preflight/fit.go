@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -77,7 +78,7 @@ func strandedSagas(ctx context.Context, in input) ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	installed, err := admin.ListInstalled(ctx, in.Pool, admin.InSchema(in.Schema))
+	installed, err := sagatools.ListInstalled(ctx, in.Pool, admin.InSchema(in.Schema))
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -147,7 +148,7 @@ func auditNames(ctx context.Context, in input) ([]Finding, error) {
 // NameChecker returns the comparison of the release's names with the stored ones.
 func (rel Release) NameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {
 	checker := names.Checker{Shapes: rel.Shapes().Records(pool), Claims: rel.Claims(), Program: MainPackage(), Accept: rel.Accept}
-	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(rel.Schema))
+	installed, err := sagatools.ListInstalled(ctx, pool, admin.InSchema(rel.Schema))
 	for _, s := range installed {
 		checker.Sagas = append(checker.Sagas, names.InstalledSaga{Name: s.Name, Retired: s.Retired, Unfinished: s.Unfinished})
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -249,7 +250,7 @@ func TestStoppedClockAndFailingReactions(t *testing.T) {
 			apptest.PlaceOrder(t, app.App, "1")
 			apptest.WantError(t, apptest.WaitIdle(t, app.App), "ship-later", "order.placed", "daybook deadletter redrive")
 			fixed.Store(true)
-			letters, err := deadletter.New(app.Pool, deadletter.Config{})
+			letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 			livetest.Check(t, err)
 			_, err = letters.Redrive(ctx, deadletter.Matching(deadletter.Filter{Consumer: "saga-ship-later"}), deadletter.Options{Actor: "ann"})
 			livetest.Check(t, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
@@ -52,8 +53,8 @@ func TestExplainCallThatMissesItsDeadline(t *testing.T) {
 	livetest.Exec(t, app.Pool, "UPDATE daybook.timers SET due_at = now(), visible_at = now() WHERE name LIKE '%charge/deadline'")
 	const cause = ", because charge missed its deadline (no outcome within 1h0m0s)"
 	e := awaitSentence(t, app, "is being compensated"+cause)
-	if c := e.Commands[0]; !c.Closed || c.WhereText(e.At) != "is running" {
-		t.Errorf("got %+v, which %s; want a closed command that is running", c, c.WhereText(e.At))
+	if c := e.Commands[0]; !c.Closed || sagatools.WhereText(c, e.At) != "is running" {
+		t.Errorf("got %+v, which %s; want a closed command that is running", c, sagatools.WhereText(c, e.At))
 	}
 	close(release)
 	awaitSentence(t, app, cause+"; undone: charge.")

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -269,7 +270,7 @@ func TestCallOnRedriveKeepsTheKeyAndSeesAnErasure(t *testing.T) {
 		t.Fatal(err)
 	}
 	var letter uuid.UUID
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	if err = errors.Join(err, app.Pool.QueryRow(t.Context(), "SELECT letter FROM daybook.letters").Scan(&letter)); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -41,7 +42,7 @@ func TestDeadLetteredCommandIsUpcastOnRedrive(t *testing.T) {
 	}
 	apptest.WantError(t, apptest.New(t, pool, withCharge(after{}, decide)).Migrate(t.Context()), `RenameField(1, "Amount", "Sum")`)
 	apptest.Start(t, apptest.New(t, pool, withCharge(after{}, decide, eventstore.RenameField(1, "Amount", "Sum"))))
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-charge-replies"}), deadletter.Options{Actor: "ann", Reason: "test"})
 	livetest.Check(t, err)

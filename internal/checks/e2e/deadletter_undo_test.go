@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -33,7 +34,7 @@ func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 		broken := saga.When(func(saga.Event[apptest.Placed]) (string, apptest.Pay) { panic("broken") })
 		app.Sagas(saga.NewReactor("reactor", apptest.Events, broken, saga.When(func(saga.Event[apptest.Shipped]) (string, apptest.Pay) { return "other", apptest.Pay{} })))
 	})
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	ctx, opts := t.Context(), deadletter.Options{Actor: "ann", Reason: "test"}
 	apptest.PlaceOrder(t, app.App, "1")

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
@@ -321,7 +322,7 @@ func TestDeleteStreamWaitsForConsumersAndNamesWhatRemains(t *testing.T) {
 	}
 
 	close(broker)
-	letters, err := deadletter.New(fx.pool, deadletter.Config{})
+	letters, err := letteradmin.New(fx.pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Discard(ctx, deadletter.Sequence("failing", 1, "", "note-ann"), deadletter.Options{Actor: "support", Reason: "deleted"})
 	livetest.Check(t, errors.Join(err, views.Resume(ctx, "paused", 1)))

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/store/development"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -228,7 +229,7 @@ func TestDevelopmentRepeatsNoEffect(t *testing.T) {
 		apptest.PlaceOrder(t, w.app, id)
 	}
 	livetest.Until(t, w.pool, "two orders fail", "SELECT (SELECT count(*) FROM daybook.letters WHERE state = 'parked') = 2 AND (SELECT count(*) FROM readmodels.notices) = 2")
-	letters, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := letteradmin.New(w.pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Discard(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "notices", Sequence: "order-3"}), discardBy)
 	livetest.Check(t, err)

@@ -21,11 +21,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -133,7 +135,7 @@ func (f *forum) say(ctx context.Context, t *testing.T, thread, author string, te
 }
 
 func (f *forum) letters(t *testing.T) *deadletter.Letters {
-	letters, err := deadletter.New(f.pools["s1"], deadletter.Config{})
+	letters, err := letteradmin.New(f.pools["s1"], deadletter.Config{})
 	livetest.Check(t, err)
 	return letters
 }
@@ -183,7 +185,11 @@ func TestDiscardOutlastsErasuresAndMoves(t *testing.T) {
 	f.wantTexts(t, "an erasure", "s1", "first last")
 
 	// A discard is a decision about the event. It holds without its dead letter, and although the event would now succeed.
-	pruned, err := f.letters(t).Prune(t.Context(), 0)
+	var pruned int64
+	err = pgx.BeginFunc(t.Context(), f.pools["s1"], func(tx pgx.Tx) (err error) {
+		pruned, _, err = parking.Prune(t.Context(), tx, "daybook", 0, 100)
+		return err
+	})
 	if pruned != 2 || err != nil {
 		t.Fatalf("pruned %d dead letters, %v, want 2", pruned, err)
 	}
@@ -429,7 +435,7 @@ func TestRoleWithOldGrantsStartsOnceItsErrorIsFollowed(t *testing.T) {
 
 	apptest.PlaceOrder(t, app, "1")
 	livetest.Until(t, owner, "the view has a dead letter", "SELECT EXISTS (SELECT FROM daybook.letters WHERE state = 'parked')")
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Discard(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "orders"}), discardBy)
 	livetest.Check(t, err)

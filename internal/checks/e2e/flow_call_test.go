@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -133,7 +134,7 @@ func TestPanicInTheReactionToAResultKeepsTheResult(t *testing.T) {
 	awaitRow(t, app, "daybook.letters WHERE state = 'parked'")
 	awaitRow(t, app, "daybook.sagas WHERE state = 'running'")
 	fixed.Store(true)
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	filter := deadletter.Filter{Consumer: livetest.QueryValue[string](t, app.Pool, "SELECT consumer FROM daybook.letters")}
 	_, err = letters.Redrive(t.Context(), deadletter.Matching(filter), deadletter.Options{Actor: "ann", Reason: "test"})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -33,7 +34,7 @@ func TestWaitIdleWaitsForPendingRedrive(t *testing.T) {
 			}),
 		}})
 	})
-	deadLetters, err := deadletter.New(app.Pool, deadletter.Config{})
+	deadLetters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	ctx, all, by := t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "handler"}), deadletter.Options{Actor: "ann"}
 	apptest.PlaceOrder(t, app.App, "1")

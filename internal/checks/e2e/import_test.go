@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -187,7 +188,7 @@ func TestImportRepeatsNoEffectThroughABroker(t *testing.T) {
 	load("asked", 1, apptest.Placed{Cents: 1}, asked)
 	livetest.Until(t, app.Pool, "both events are parked", `SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'`)
 	broken.Store(false)
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "mails"}), deadletter.Options{Actor: "ann", Reason: "test"})
 	livetest.Check(t, err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -421,7 +422,7 @@ func (r *killerRun) redrive() {
 	if r.restarts < 2 {
 		r.t.Errorf("the segments showed %d restarts without progress, want at least 2", r.restarts)
 	}
-	letters, err := deadletter.New(r.pool, deadletter.Config{})
+	letters, err := letteradmin.New(r.pool, deadletter.Config{})
 	livetest.Check(r.t, err)
 	page, err := letters.List(r.t.Context(), deadletter.Filter{})
 	livetest.Check(r.t, err)

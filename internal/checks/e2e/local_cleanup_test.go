@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -58,7 +59,7 @@ func TestCleanupSparesTheStartThatALocalStepHasCaused(t *testing.T) {
 	livetest.Exec(t, pool, `UPDATE daybook.sagas SET ended_at = ended_at - interval '1 year'`)
 	run(true, func(*daybook.App) {
 		livetest.Until(t, pool, "the saga has cleaned up", `SELECT NOT EXISTS (SELECT FROM daybook.sagas WHERE key = 'other')`)
-		letters, err := deadletter.New(pool, deadletter.Config{})
+		letters, err := letteradmin.New(pool, deadletter.Config{})
 		livetest.Check(t, err)
 		_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-renewal"}), deadletter.Options{Actor: "ann", Reason: "fixed"})
 		livetest.Check(t, err)

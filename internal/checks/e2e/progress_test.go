@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -149,9 +150,9 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 		t.Errorf("got the health %+v, want a ready relay with unsent messages", store.Health(ctx))
 	}
 
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
-	blocked, err := letters.Status(ctx)
+	blocked, err := letteradmin.Status(ctx, letters)
 	if err != nil || len(blocked) != 1 || blocked[0].Consumer != "audit" || blocked[0].Parked != 1 {
 		t.Fatalf("got the blocked keys %+v, want one of audit: %v", blocked, err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -88,7 +89,7 @@ func TestRehearseBesideTraffic(t *testing.T) {
 	wantInReport(t, report, "the events that wait behind dead letters")
 
 	fixed.Store(true)
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	page, err := letters.List(t.Context(), deadletter.Filter{})
 	livetest.Check(t, err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -51,7 +52,7 @@ func TestRelayFinishesRedriveOfDiscardedDeadLetters(t *testing.T) {
 	livetest.Until(t, pool, "both keys are parked", "SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'")
 	stop()
 
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	all := deadletter.Matching(deadletter.Filter{Consumer: "outbox-relay"})
 	_, err = letters.Redrive(ctx, all, deadletter.Options{Actor: "ann", Canary: 1})
@@ -84,7 +85,7 @@ func TestRelayRedrivesWithoutPauses(t *testing.T) {
 	livetest.Until(t, pool, "all keys are parked", fmt.Sprint("SELECT count(*) = ", keys, " FROM daybook.letters WHERE state = 'parked'"))
 
 	publisher.fixed.Store(true)
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Redrive(ctx, deadletter.Matching(deadletter.Filter{Consumer: "outbox-relay"}), deadletter.Options{Actor: "ann"})
 	livetest.Check(t, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -224,7 +225,7 @@ func TestFailedReactorCommandIsRedriven(t *testing.T) {
 		})
 		app.Sagas(payOnPlaced("charge"))
 	}))
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	apptest.PlaceOrder(t, app, "1")
 	event := livetest.QueryValue[string](t, pool, `SELECT id::text FROM daybook.events`)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -218,7 +219,7 @@ func TestAnswerBeforeItsStartCountsOrIsHeld(t *testing.T) {
 
 func redrivePrepay(t *testing.T, pool *pgxpool.Pool) {
 	t.Helper()
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-prepay"}), deadletter.Options{Actor: "operator", Reason: "test"})
 	livetest.Check(t, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/dispatch"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -128,7 +129,7 @@ SELECT NOT EXISTS (SELECT FROM daybook.timers WHERE visible_at < '2100-01-01') A
 		}
 	}
 
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	by := deadletter.Options{Actor: "ann", Reason: "test"}
 	_, err = letters.Discard(ctx, deadletter.One(letterOf["discarded"]), by)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -55,7 +56,7 @@ SELECT (SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked') AND min
   FROM daybook.segments WHERE consumer IN ('saga-delivery', 'saga-reminder')`)
 
 	repaired.Store(true)
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	for _, consumer := range []string{"saga-delivery", "saga-reminder"} {
 		_, err := letters.Redrive(ctx, deadletter.Matching(deadletter.Filter{Consumer: consumer}), deadletter.Options{Actor: "ann", Reason: "test"})

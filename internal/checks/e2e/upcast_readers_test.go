@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -174,7 +175,7 @@ func TestASplitFailsAndIsRedrivenAsAWhole(t *testing.T) {
 	wantTab(t, "the handlers", tab{livetest.QueryValue[string](t, app.Pool, selectTabLines, "handlers", "1")}, tab{}) // its commit waits with it
 
 	livetest.Exec(t, app.Pool, "ALTER TABLE lines DROP CONSTRAINT no_tips")
-	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	letters, err := letteradmin.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "handlers"}), deadletter.Options{Actor: "test", Reason: "fixed"})
 	livetest.Check(t, err)

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -197,7 +198,7 @@ func erasureNewID(tenant, key string) string {
 // settle waits for the workers and the snapshots. It discards dead letters, which keep their errors.
 func (w *erasureWorld) settle() {
 	ctx := w.contextOf(&erasurePerson{})
-	letters, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := letteradmin.New(w.pool, deadletter.Config{})
 	livetest.Check(w, err)
 	for err := w.app.WaitIdle(ctx); err != nil; err = w.app.WaitIdle(ctx) {
 		if !strings.Contains(err.Error(), `"picky" failed`) {

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -147,7 +148,7 @@ func (p redriveProgram) run(t *testing.T) {
 	}
 	wantOneRound("the events")
 
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	for round := range p.EarlyRedrives + 1 {
 		livetest.Until(t, pool, "each key has a dead letter, and the rest waits behind it", `

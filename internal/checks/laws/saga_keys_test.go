@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -96,7 +97,7 @@ func TestProviderKeyIsTheSameOnlyForTheSameWork(t *testing.T) {
 			livetest.Check(t, err)
 		}
 		livetest.Until(t, pool, "the reactor has dead letters", `SELECT count(*) = 2 FROM daybook.parked WHERE state = 'parked'`)
-		letters, err := deadletter.New(pool, deadletter.Config{})
+		letters, err := letteradmin.New(pool, deadletter.Config{})
 		livetest.Check(t, err)
 		_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-reactor-replies"}), deadletter.Options{Actor: "test"})
 		livetest.Check(t, err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -82,7 +83,7 @@ func eachKindOfBooks(t *testing.T, test func(*testing.T, *books)) {
 				b.other = booksOwner{apptest.AddTenant(t, b.app, "bolt"), "bolt"}
 			}
 			var err error
-			b.letters, err = deadletter.New(b.pool, deadletter.Config{})
+			b.letters, err = letteradmin.New(b.pool, deadletter.Config{})
 			livetest.Check(t, err)
 			test(t, b)
 		})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -69,7 +70,7 @@ SELECT note || ' to ' || email FROM readmodels.statements WHERE customer = $1 AN
 }
 
 func (t *tenant) letters() *deadletter.Letters {
-	letters, err := deadletter.New(t.shop().pool, deadletter.Config{})
+	letters, err := letteradmin.New(t.shop().pool, deadletter.Config{})
 	t.must(err)
 	return letters
 }

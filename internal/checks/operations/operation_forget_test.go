@@ -6,9 +6,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // addressCopies are the columns in which the fixture leaves ann's address unencrypted.
@@ -47,8 +47,8 @@ var forget = operation{
 		if cached, err := other.shops[t.shard].accounts.Load(ctx, "ann"); cached.State.Email != privacy.ErasedFor("ann") {
 			t.Errorf("another process loads %+v, %v", cached.State, err)
 		}
-		for _, redacted := range livetest.QueryColumn[[]byte](t, s.pool, "SELECT data FROM daybook.outbox WHERE type = $1", commands.ReplyType) {
-			t.must(eventstore.Msgpack.Unmarshal(redacted, new(commands.Reply)))
+		for _, redacted := range livetest.QueryColumn[[]byte](t, s.pool, "SELECT data FROM daybook.outbox WHERE type = $1", wire.ReplyType) {
+			t.must(eventstore.Msgpack.Unmarshal(redacted, new(wire.Reply)))
 		}
 		return nil
 	},

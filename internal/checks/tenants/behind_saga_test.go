@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -55,7 +56,7 @@ SELECT EXISTS (SELECT FROM daybook.sagas WHERE key = 'globex/42' AND ended_at IS
    AND EXISTS (SELECT FROM daybook.timers t JOIN daybook.parked p ON p.sequence = t.error WHERE t.tenant = 'acme' AND p.last_partition IS NOT NULL)`)
 
 	f.fixed.Store(true)
-	letters, err := deadletter.New(f.pool, deadletter.Config{})
+	letters, err := letteradmin.New(f.pool, deadletter.Config{})
 	livetest.Check(t, err)
 	letter := livetest.QueryValue[uuid.UUID](t, f.pool, `SELECT letter FROM daybook.letters`)
 	_, err = letters.Discard(t.Context(), deadletter.One(letter), deadletter.Options{Actor: "test", Reason: "test"})

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
@@ -58,7 +59,7 @@ func TestMessagesKeepTheirTenant(t *testing.T) {
 	received("globex", 1)
 
 	livetest.Until(t, pool, "the dead letter is stored", `SELECT count(*) = 1 FROM daybook.letters`)
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	for tenant, want := range map[string]int{"acme": 1, "globex": 0} {
 		if page, err := letters.List(t.Context(), deadletter.Filter{Tenant: tenant}); err != nil || len(page.Letters) != want {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -121,7 +122,7 @@ func TestDeadLettersMoveWithTheirEffects(t *testing.T) {
 	// resolve redrives or discards both dead letters of an order.
 	resolve := func(pool *pgxpool.Pool, id string, discard bool) {
 		t.Helper()
-		letters, err := deadletter.New(pool, deadletter.Config{})
+		letters, err := letteradmin.New(pool, deadletter.Config{})
 		livetest.Check(t, err)
 		for _, consumer := range []string{"mails", "saga-gifts"} {
 			if key := deadletter.Sequence(consumer, 1, "", "order-acme/"+id); discard {
@@ -203,7 +204,7 @@ func TestDeadLetterOfAReplyMoves(t *testing.T) {
 	if !livetest.QueryValue[bool](t, pools["s2"], parkedSQL) {
 		t.Fatal("the target lacks the dead letter, or its error")
 	}
-	letters, err := deadletter.New(pools["s2"], deadletter.Config{})
+	letters, err := letteradmin.New(pools["s2"], deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Redrive(acme, deadletter.Matching(deadletter.Filter{Consumer: "saga-billing-replies"}), deadletter.Options{Actor: "ops"})
 	livetest.Check(t, err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -57,7 +58,7 @@ func TestOverduePauseForgetsNoChange(t *testing.T) {
 	livetest.Check(t, err)
 	defer lock.Rollback(t.Context())
 	livetest.Exec(t, lock, `LOCK TABLE daybook.carried_events IN EXCLUSIVE MODE`)
-	letters, err := deadletter.New(pools["s1"], deadletter.Config{})
+	letters, err := letteradmin.New(pools["s1"], deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Discard(t.Context(), deadletter.Sequence("saga-gifts", 1, "", "order-acme/1"), deadletter.Options{Actor: "ops", Reason: "test"})
 	livetest.Check(t, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -41,7 +42,7 @@ func failingView(fixed *atomic.Bool) projection.View[string, scopeRow] {
 
 func (w *scopeWorld) awaitDeadLetter() (*deadletter.Letters, deadletter.Letter) {
 	livetest.Until(w.t, w.pool, "the view has a dead letter", "SELECT count(*) = 1 FROM daybook.letters WHERE state = 'parked'")
-	letters, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := letteradmin.New(w.pool, deadletter.Config{})
 	livetest.Check(w.t, err)
 	page, err := letters.List(w.t.Context(), deadletter.Filter{})
 	livetest.Check(w.t, err)

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -129,7 +130,7 @@ func TestWindowsSeparateTenants(t *testing.T) {
 
 	livetest.Until(t, pool, "the event is parked", "SELECT count(*) = 1 FROM daybook.parked WHERE state = 'parked'")
 	fixed.Store(true)
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	livetest.Check(t, err)
 	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "usage", Tenant: "acme"}), deadletter.Options{Actor: "test"})
 	livetest.Check(t, err)

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // ReplyID returns the ID of the message that carries a command's reply.
@@ -23,7 +22,7 @@ func ReplyID(command uuid.UUID) uuid.UUID { return uuid.NewSHA1(command, []byte(
 
 func encodeReply(e *entry) (outbox.Message, error) {
 	res, c := e.result, e.command
-	data, err := eventstore.Msgpack.Marshal(commands.Reply{
+	data, err := eventstore.Msgpack.Marshal(wire.Reply{
 		State: res.state, Code: res.code, Reason: res.reason, Result: res.value, ContentType: res.contentType, Stream: textOf(res.stream), Version: res.version,
 		Token: textOf(res.token),
 	})
@@ -42,7 +41,7 @@ func encodeReply(e *entry) (outbox.Message, error) {
 		key = id.String()
 	}
 	return outbox.Message{
-		Topic: c.ReplyTo, Key: key, ID: id, Type: commands.ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
+		Topic: c.ReplyTo, Key: key, ID: id, Type: wire.ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
 		Metadata: eventstore.Metadata{
 			Tenant: c.Metadata.Tenant, Actor: c.Metadata.Actor, CorrelationID: cmp.Or(c.Metadata.CorrelationID, c.ID.String()), CausationID: c.ID.String(),
 			Headers: replyHeaders(e),

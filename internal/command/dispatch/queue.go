@@ -32,7 +32,7 @@ import (
 
 // QueueConfig configures a [Queue]. The zero value is ready to use.
 type QueueConfig struct {
-	// Schema is the PostgreSQL schema of the store. Default: [outbox.DefaultSchema].
+	// Schema is the PostgreSQL schema of the store. Default: "daybook".
 	Schema commands.Schema
 	// Wake is called after each commit that stores commands, so that a dispatcher starts them at once. Pass the store's
 	// Wake method. Without it, the dispatcher finds them within a second.

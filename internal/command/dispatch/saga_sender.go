@@ -26,11 +26,10 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands"
 )
 
-// SagaSender sends the commands of sagas through the outbox and reads their replies from it. It implements saga.Sender,
-// is safe for concurrent use, and needs no closing. Create it with [ForSagas].
+// SagaSender sends the commands of sagas through the outbox and reads their replies from it. It implements
+// sagamanager.Sender, is safe for concurrent use, and needs no closing. Create it with [ForSagas].
 //
 // A dispatcher checks the saga's rows before it runs such commands, with one query per batch. This gives further
 // guarantees:
@@ -197,7 +196,7 @@ func (s *SagaSender) Replies(saga string) (consumer.Source, func(eventstore.Reco
 }
 
 func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
-	id, r, err := wire.DecodeReply[commands.Reply](e)
+	id, r, err := wire.DecodeReply(e)
 	if err != nil {
 		return flow.Reply{}, err
 	}

@@ -246,7 +246,7 @@ func TestSagaSender(t *testing.T) {
 		t.Error("Replies accepted a saga name that is too long")
 	}
 	for _, e := range []eventstore.RecordedEvent{
-		{}, {EventData: eventstore.EventData{Type: commands.ReplyType, Metadata: eventstore.Metadata{CausationID: uuid.NewString()}, Data: replyData(t, "odd")}},
+		{}, {EventData: eventstore.EventData{Type: wire.ReplyType, Metadata: eventstore.Metadata{CausationID: uuid.NewString()}, Data: replyData(t, "odd")}},
 	} {
 		if _, err := flowReply(e); err == nil {
 			t.Errorf("%+v was decoded as a reply, want an error", e)
@@ -255,7 +255,7 @@ func TestSagaSender(t *testing.T) {
 }
 
 func replyData(t *testing.T, state bus.OperationState) []byte {
-	data, err := eventstore.Msgpack.Marshal(commands.Reply{State: state})
+	data, err := eventstore.Msgpack.Marshal(wire.Reply{State: state})
 	if err != nil {
 		t.Fatal(err)
 	}

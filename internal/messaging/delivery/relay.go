@@ -46,9 +46,9 @@ const segmentCount = 4
 // A failed message is retried before the next message of its topic and partition.
 //
 // If the broker rejects a particular message (see [Config.Classify]), the relay blocks that message's topic and
-// partition key, and other keys continue. It publishes a skip marker ([outbox.KindSkip]) in place of each blocked message. The
-// rejected message is retried with backoff. After [Config.Attempts] the key is parked until an operator redrives or
-// discards the dead letter. The key's messages are then published in order.
+// partition key, and other keys continue. It publishes a skip marker ([outbox.KindSkip]) in place of each blocked
+// message. The rejected message is retried with backoff. After [Config.Attempts] the key is parked until an operator
+// redrives or discards the dead letter. The key's messages are then published in order.
 //
 // A [Subscription] does not wait for blocked messages, but reads them from the outbox. A plain Watermill subscriber
 // receives them late, with [outbox.HeaderRedriven], and never receives a discarded message.
@@ -75,9 +75,9 @@ const segmentCount = 4
 //   - Go channel: set BlockPublishUntilSubscriberAck, which also keeps the order. A slow subscriber, such as a handler
 //     of [outbox.Live], then delays the relay.
 //
-// Pass [outbox.PartitionKey] to the marshaler so that the broker keeps each partition in order. Give the publisher a timeout,
-// or make it honor the message's context. A call of Publish that never returns stops publishing and prevents a clean
-// shutdown.
+// Pass [outbox.PartitionKey] to the marshaler so that the broker keeps each partition in order. Give the publisher a
+// timeout, or make it honor the message's context. A call of Publish that never returns stops publishing and prevents a
+// clean shutdown.
 //
 // A Relay is safe for concurrent use, but only one call of Run may be active at a time.
 type Relay struct {
@@ -145,9 +145,9 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 // Run publishes until ctx ends, and then returns nil within two seconds. The current page gets one second to finish
 // before the context of its messages is canceled. Run waits out outages of the database and the broker.
 //
-// Run returns a [*outbox.NotInstalledError] at once if the outbox tables are missing, and a [*outbox.ShutdownError] if the publisher
-// does not return in time. If the log's history has changed, for example by a restore, the relay stops publishing and
-// releases its segments. [Relay.Health] then gives the remedy.
+// Run returns a [*outbox.NotInstalledError] at once if the outbox tables are missing, and a [*outbox.ShutdownError] if
+// the publisher does not return in time. If the log's history has changed, for example by a restore, the relay stops
+// publishing and releases its segments. [Relay.Health] then gives the remedy.
 func (r *Relay) Run(ctx context.Context) error {
 	r.speedups.Start(r.cfg.Logger)
 	ctx = tenancy.WholeLog(ctx)

@@ -54,8 +54,9 @@ func (b *relayBrokers) of(topic string) publisherAbilities {
 	return publisherAbilities{classify: func(error) eventstore.FailureKind { return eventstore.Permanent }}
 }
 
-// abilitiesOf takes only the lanes and the timeout from a [outbox.Broker] behind a wrapper. The wrapper may expect one message in each call, and
-// may return errors of its own, which the Broker would take for an outage. classify is Config.Classify.
+// abilitiesOf takes only the lanes and the timeout from a [outbox.Broker] behind a wrapper. The wrapper may expect one
+// message in each call, and may return errors of its own, which the Broker would take for an outage. classify is
+// Config.Classify.
 func abilitiesOf(publisher message.Publisher, classify eventstore.Classifier) publisherAbilities {
 	a := publisherAbilities{classify: classify}
 	if binding, ok := publisher.(broker.Converter); ok {

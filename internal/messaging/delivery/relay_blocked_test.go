@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -93,7 +94,7 @@ func (w *relayFixture) blockedKeys(state string) int {
 
 func (w *relayFixture) deadLetters() *deadletter.Letters {
 	w.t.Helper()
-	l, err := deadletter.New(w.pool, deadletter.Config{})
+	l, err := letteradmin.New(w.pool, deadletter.Config{})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	relays "github.com/daybook-go/daybook/internal/messaging/delivery"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -90,7 +91,7 @@ func newShop(t *testing.T, fx *fixture, publisher message.Publisher) *shop {
 	t.Helper()
 	pool := livetest.RuntimeRole(t, pgtest.New(t), "")
 	store := livetest.Store(t, pool, pgstore.Config{})
-	letters, err := deadletter.New(pool, deadletter.Config{})
+	letters, err := letteradmin.New(pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

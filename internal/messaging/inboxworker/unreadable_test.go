@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -22,7 +23,7 @@ func TestUnreadableMessagesAreBounded(t *testing.T) {
 	fx.broker.prefetch = 50
 	cfg := fx.config()
 	cfg.MaxParked = 3
-	letters, err := deadletter.New(fx.pool, deadletter.Config{})
+	letters, err := letteradmin.New(fx.pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -49,7 +50,7 @@ func (r Reader) summarize(ctx context.Context, sagas []Saga) error {
 		runs[s.Name] = append(runs[s.Name], s.Run)
 	}
 	for name := range keys {
-		found, err := admin.Summarize(tenancy.Replace(ctx, ""), r.DB.(admin.DB), name, keys[name], runs[name], admin.InSchema(r.Schema))
+		found, err := sagatools.Summarize(tenancy.Replace(ctx, ""), r.DB.(admin.DB), name, keys[name], runs[name], admin.InSchema(r.Schema))
 		if err != nil {
 			return err
 		}

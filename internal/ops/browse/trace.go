@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
+	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
@@ -187,7 +188,7 @@ SELECT first_position, id::text, causation_id, type, topic, key, ` + ownerSQL + 
 		ID, Cause, Type, Topic, Key string
 		Tenant                      string
 		At                          time.Time
-	}]("outbox messages", r.query(ctx, sql+` ORDER BY first_position FETCH FIRST ($4::bigint) ROWS WITH TIES`, t.ID, t.From, t.Through, limit, commands.ReplyType))
+	}]("outbox messages", r.query(ctx, sql+` ORDER BY first_position FETCH FIRST ($4::bigint) ROWS WITH TIES`, t.ID, t.From, t.Through, limit, wire.ReplyType))
 	if len(messages) >= limit {
 		t.Through = messages[len(messages)-1].Position
 	}

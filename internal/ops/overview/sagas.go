@@ -10,13 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/saga/flow"
+	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// Saga counts the unfinished instances of a saga. Each number is capped at [admin.CountsCap].
+// Saga counts the unfinished instances of a saga. Each number is capped at [flow.CountsCap].
 //
 // Stuck also counts the instances that `daybook saga list --stuck` finds on its first page, such as those with an
 // overdue reply. It leaves out those that are only paused.
@@ -47,7 +48,7 @@ func (r *reader) readSagas(ctx context.Context) error {
 	r.Sagas = make([]Saga, len(counts))
 	for i, c := range counts {
 		r.Sagas[i] = Saga{Count: c, StuckBy: map[string]int{}}
-		r.OverdueTimers.add(Backlog{int64(c.Timers), r.age(c.OverdueSince), c.Timers == admin.CountsCap})
+		r.OverdueTimers.add(Backlog{int64(c.Timers), r.age(c.OverdueSince), c.Timers == flow.CountsCap})
 		s := &r.Sagas[i]
 		if err := r.readStuck(ctx, s); err != nil {
 			return err
@@ -55,7 +56,7 @@ func (r *reader) readSagas(ctx context.Context) error {
 		if err := r.readFailingSteps(ctx, s); err != nil {
 			return err
 		}
-		s.MoreStuck = s.MoreStuck && (s.Stuck < s.Running+s.Compensating || s.Stuck >= admin.CountsCap)
+		s.MoreStuck = s.MoreStuck && (s.Stuck < s.Running+s.Compensating || s.Stuck >= flow.CountsCap)
 	}
 	return r.readEnded(ctx)
 }
@@ -65,7 +66,7 @@ func (r *reader) readStuck(ctx context.Context, s *Saga) error {
 		return nil
 	}
 	if s.Stuck > 0 {
-		if err := r.row(ctx, stuckSQL, []any{s.Saga, admin.CountsCap}, &s.StuckBy); err != nil {
+		if err := r.row(ctx, stuckSQL, []any{s.Saga, flow.CountsCap}, &s.StuckBy); err != nil {
 			return err
 		}
 	}
@@ -128,7 +129,7 @@ type Timer struct {
 // ListOverdueTimers returns the oldest of the timers that [Reading.OverdueTimers] counts.
 func ListOverdueTimers(ctx context.Context, pool *pgxpool.Pool, schema string, limit int) (timers []Timer, err error) {
 	err = bulk.Tx{ReadOnly: true}.Run(ctx, pool, func(tx pgx.Tx) error {
-		sagas, err := admin.Names(ctx, tx, admin.InSchema(schema))
+		sagas, err := sagatools.Names(ctx, tx, admin.InSchema(schema))
 		if err != nil {
 			return err
 		}

@@ -45,8 +45,8 @@ type Manager struct {
 // created from pool.
 //
 // You may pass several versions of a saga. New instances use the highest, and existing instances keep their own. The
-// versions must all be a [saga.Process] or all be a [saga.Flow]. Their state types may differ, because each version reads only
-// the state that it stored.
+// versions must all be a [saga.Process] or all be a [saga.Flow]. Their state types may differ, because each version
+// reads only the state that it stored.
 func New(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitions ...saga.Definition) (*Manager, error) {
 	configErrs := service.ConfigErrors{Prefix: "saga: new manager: "}
 	configErrs.Require(len(definitions) > 0, "there are no definitions: pass at least one")

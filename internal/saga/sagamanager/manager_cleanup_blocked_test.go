@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -83,7 +84,7 @@ func TestCleanupPassesADeadLetter(t *testing.T) {
 	restart(reset)
 	want("twice", "0")
 
-	letters, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := letteradmin.New(w.pool, deadletter.Config{})
 	livetest.Check(t, err)
 	for _, consumer := range []string{"saga-script", "saga-again"} {
 		_, err := letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: consumer}), deadletter.Options{Actor: "ann", Reason: "fixed"})

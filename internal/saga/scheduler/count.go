@@ -38,7 +38,8 @@ func (e *execution) countAttempt(err error) {
 }
 
 // countIfEnded counts a firing that this attempt no longer owns, if the attempt itself has ended it. That is so after
-// [schedule.Firing.Finish], and after a commit whose answer was lost. If the state cannot be read, the firing is not counted.
+// [schedule.Firing.Finish], and after a commit whose answer was lost. If the state cannot be read, the firing is not
+// counted.
 func (e *execution) countIfEnded(ctx context.Context, jobErr error) {
 	var state string
 	err := e.runner.workPool.Load().QueryRow(ctx, e.runner.sql(endedSQL), e.key.job, e.key.tenant, e.slot, e.timer.Token).Scan(&state)

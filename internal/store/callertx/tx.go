@@ -32,7 +32,8 @@ type Tx struct {
 	mu     sync.Mutex
 	ending atomic.Pointer[ending] // nil before the first write
 
-	// A write keeps mu while its inline handlers run, so they get a Tx of their own. It stands for outer once the write is done.
+	// A write keeps mu while its inline handlers run, so they get a Tx of their own. It stands for outer once the write
+	// is done.
 	outer *Tx
 	done  atomic.Bool
 }

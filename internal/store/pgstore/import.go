@@ -202,7 +202,8 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 	return written, nil
 }
 
-// applyImported calls the inline projections for each run of moved events, as in a replay, and for each run of other events.
+// applyImported calls the inline projections for each run of moved events, as in a replay, and for each run of other
+// events.
 func (s *Store) applyImported(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 	for s.cfg.Inline != nil && len(events) > 0 {
 		moved := isMoved(events[0])

@@ -30,9 +30,9 @@ type ranges struct {
 
 func (r *ranges) low(position int64) bool { return position >= r.lowAt.Load() }
 
-// EnsureRanges adds table partitions until they have room for twice [postgres.MigrateConfig.RangeSize] positions. [Store.Run]
-// and [Store.Append] do this automatically. Any number of processes may call it concurrently, and it needs no DDL
-// rights. It also advances the position sequence after a failover, or if the sequence is behind the log.
+// EnsureRanges adds table partitions until they have room for twice [postgres.MigrateConfig.RangeSize] positions.
+// [Store.Run] and [Store.Append] do this automatically. Any number of processes may call it concurrently, and it needs
+// no DDL rights. It also advances the position sequence after a failover, or if the sequence is behind the log.
 func (s *Store) EnsureRanges(ctx context.Context) error { return s.ensureRanges(ctx, rangesAhead) }
 
 func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {

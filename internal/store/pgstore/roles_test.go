@@ -6,15 +6,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -120,7 +123,7 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 		t.Error(err)
 	}
 
-	letters, err := deadletter.New(pool, deadletter.Config{Schema: schema})
+	letters, err := letteradmin.New(pool, deadletter.Config{Schema: schema})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +141,7 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 		"groups": func() error { _, err := letters.Groups(t.Context(), deadletter.Filter{}); return err },
 		"show":   func() error { _, err := letters.Show(t.Context(), first); return err },
 		"plans":  func() error { _, err := letters.Plans(t.Context(), "view", true); return err },
-		"status": func() error { _, err := letters.Status(t.Context()); return err },
+		"status": func() error { _, err := letteradmin.Status(t.Context(), letters); return err },
 	} {
 		if err := do(); err != nil {
 			t.Errorf("%s: %v", what, err)
@@ -159,7 +162,11 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 		t.Errorf("discard again: %v", err)
 	}
 	mustExec(t, owner, x(`UPDATE {schema}.letters SET closed_at = clock_timestamp() - interval '1 year' WHERE closed_at IS NOT NULL`))
-	if n, err := letters.Prune(t.Context(), time.Hour); err != nil || n != 1 {
+	var n int64
+	if err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) (err error) {
+		n, _, err = parking.Prune(t.Context(), tx, schema, time.Hour, 10)
+		return err
+	}); err != nil || n != 1 {
 		t.Errorf("prune: %d, %v", n, err)
 	}
 	if _, err := store.Outbox().Clean(t.Context(), time.Hour); err != nil {

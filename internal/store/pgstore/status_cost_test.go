@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -104,7 +105,7 @@ func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 		var c planRecorder
 		traced := c.pool(t, pool)
 		store := openStore(t, traced, pgstore.Config{})
-		letters, err := deadletter.New(traced, deadletter.Config{})
+		letters, err := letteradmin.New(traced, deadletter.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +114,7 @@ func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 			"health":             func() error { store.Health(t.Context()); return nil },
 			"blocker":            func() error { _, _, err := store.Blocker(t.Context()); return err },
 			"safe head":          func() error { _, err := store.SafeHead(t.Context()); return err },
-			"dead letter status": func() error { _, err := letters.Status(t.Context()); return err },
+			"dead letter status": func() error { _, err := letteradmin.Status(t.Context(), letters); return err },
 			"dead letter list": func() error {
 				_, err := letters.List(t.Context(), deadletter.Filter{Consumer: "view", Version: 1})
 				return err

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -25,7 +26,7 @@ func TestConcurrentOperatorsAndTakeovers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	letters, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := letteradmin.New(w.pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

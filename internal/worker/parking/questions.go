@@ -1,6 +1,10 @@
 package parking
 
-import "github.com/daybook-go/daybook/internal/store/eventlog"
+import (
+	"time"
+
+	"github.com/daybook-go/daybook/internal/store/eventlog"
+)
 
 // This file has the questions that other packages ask about blocked keys inside their own statements. The arguments of
 // the functions are SQL expressions, never values.
@@ -133,4 +137,23 @@ func RedrivenSQL(consumer, version, key, position string) string {
 	return "EXISTS (SELECT FROM {schema}.redrives own, LATERAL (SELECT FROM {schema}.redrive_items item" +
 		" WHERE item.redrive = own.redrive AND item.sequence = " + key + " AND item.state = 'succeeded' LIMIT 1) delivered" +
 		" WHERE own.consumer = " + consumer + " AND own.version = " + version + " AND own.through >= " + position + ")"
+}
+
+// ConsumerStatus counts the blocked partition keys of one consumer version.
+type ConsumerStatus struct {
+	Consumer string `json:"consumer"`
+	Version  int    `json:"version"`
+	// Retrying counts the keys with a scheduled retry, Parked those that wait for an operator, and Draining those whose
+	// queued messages are being processed.
+	Retrying int64 `json:"retrying"`
+	Parked   int64 `json:"parked"`
+	Draining int64 `json:"draining"`
+	// Queued is the number of messages known to be queued behind the failed ones.
+	Queued int64 `json:"queued"`
+	// Oldest is the earliest time at which one of the keys was blocked. OldestParked is the same for the parked keys.
+	// Each is zero if there is no such key.
+	Oldest       time.Time `json:"oldest,omitzero"`
+	OldestParked time.Time `json:"oldest_parked,omitzero"`
+	// Plans is the number of running plans.
+	Plans int `json:"plans"`
 }
