@@ -60,7 +60,6 @@ func TestRepairRefusesAnUnknownKey(t *testing.T) {
 }
 
 func TestSwitchIsRetriedBeforeAWaitEnds(t *testing.T) {
-	t.Parallel()
 	testscale.Long(t)
 	d, next := deployTally(t, counts("tally")), tallyView(2)
 	d.stop()
