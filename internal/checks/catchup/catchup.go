@@ -5,6 +5,7 @@ package catchup
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -100,6 +101,11 @@ func awaitBuilds(ctx context.Context, pool *pgxpool.Pool, ref consumer.Ref, end 
 	}
 	for delay := (backoff.Exponential{Min: time.Millisecond, Max: 10 * time.Millisecond}); ; delay.Sleep(ctx) {
 		builds, err := versions.List(ctx, pool, ref.Store)
+		for _, b := range builds {
+			if isBuildOf(b, ref) && b.State == "stopped" && b.Checkpoint < end { // the active version may have served the waiter
+				return fmt.Errorf("%s version %d has stopped: %s", ref.Name, ref.Version, b.Reason)
+			}
+		}
 		if err != nil || !slices.ContainsFunc(builds, busy) {
 			return err
 		}
