@@ -54,7 +54,7 @@ func (e *HeaderError) Error() string {
 func (e *HeaderError) Is(target error) bool { return target == eventstore.ErrInvalid }
 
 const (
-	remedyForeign  = "only messages of an outbox.Relay can be read here: give other publishers a topic of their own"
+	remedyForeign  = "only messages of Daybook's relay can be read here: give other publishers a topic of their own"
 	remedyModified = "do not let middleware modify headers that begin with ce_ or " + HeaderPrefix
 )
 

@@ -53,5 +53,5 @@ func ExamplePartitionKey() {
 	fmt.Println(err)
 	// Output:
 	// 21 <nil>
-	// outbox: decode message "7": header ce_partition "" is missing: only messages of an outbox.Relay can be read here: give other publishers a topic of their own
+	// outbox: decode message "7": header ce_partition "" is missing: only messages of Daybook's relay can be read here: give other publishers a topic of their own
 }

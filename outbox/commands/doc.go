@@ -19,8 +19,8 @@
 // Tune the dispatcher with daybook.Config.Commands, which is a [Config].
 //
 // To send a command as part of your own transaction, call app.WithTx(tx).Enqueue, or [Enqueue] in a handler. To
-// receive the result as a message, name a topic with [bus.ReplyTo]. A slow handler can report its
-// progress with [Progress].
+// receive the result as a message, name a topic with [bus.ReplyTo] and read it with [DecodeReply]. A slow handler can
+// report its progress with [Progress].
 //
 // # Guarantees
 //

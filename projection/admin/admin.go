@@ -147,7 +147,7 @@ func (p *Projections) withBuilds(ctx context.Context, verb, name string, f func(
 // builds lists builds, including those that an earlier release has installed.
 func (p *Projections) builds(ctx context.Context, names ...string) ([]versions.Build, error) {
 	if p.pool == nil {
-		return nil, errors.New("pool is nil: pass the store's pool to New")
+		return nil, errors.New("pool is nil: pass the store's pool to admin.New")
 	}
 	if err := pgsql.CheckSchema(p.schema); err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ import (
 func (p *Projections) Resend(ctx context.Context, name string) error {
 	ref := mirror.Ref{Store: p.schema, Name: safetext.Clean(name)}
 	if p.pool == nil {
-		return fmt.Errorf("projection: resend mirror %q: pool is nil: pass the store's pool to New", name)
+		return fmt.Errorf("projection: resend mirror %q: pool is nil: pass the store's pool to admin.New", name)
 	}
 	err := pgsql.Transact(ctx, p.recording("resend", ref.HistoryName(), 0), pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		found, err := ref.StartCopy(ctx, tx)

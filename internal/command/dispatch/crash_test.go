@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -60,7 +59,7 @@ func (s *sender) wantAllDone() {
 	for till, n := range s.next {
 		s.wantNumbers(till, int(n))
 	}
-	var replies map[uuid.UUID]wire.Reply
+	var replies map[uuid.UUID]commands.Reply
 	livetest.Eventually(s.t, "every reply is visible to readers", func() bool {
 		replies = s.replies("replies")
 		return len(replies) == len(s.ids)

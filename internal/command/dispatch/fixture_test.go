@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // waitTimeout limits every wait in these tests. No wait should come close to it.
@@ -279,9 +280,9 @@ func queryValue[T any](f *fixture, sql string, args ...any) T {
 }
 
 // replies returns the replies on a topic by command ID. A duplicate reply fails the test.
-func (f *fixture) replies(topic string) map[uuid.UUID]wire.Reply {
+func (f *fixture) replies(topic string) map[uuid.UUID]commands.Reply {
 	f.t.Helper()
-	replies := map[uuid.UUID]wire.Reply{}
+	replies := map[uuid.UUID]commands.Reply{}
 	for after := (eventstore.Position{}); ; {
 		page, err := f.store.Outbox().ReadPage(context.Background(), protocol.OutboxQuery{
 			Topic: topic, Partition: protocol.AllPartitions, After: after, Limit: 500,
@@ -290,7 +291,7 @@ func (f *fixture) replies(topic string) map[uuid.UUID]wire.Reply {
 			f.t.Fatal(err)
 		}
 		for _, m := range page.Messages {
-			id, r, err := wire.DecodeReply(m.RecordedEvent)
+			id, r, err := commands.DecodeReply(m.RecordedEvent)
 			if err == nil {
 				r.Result, err = wire.RevealResult(id, r.ContentType, r.Result)
 			}

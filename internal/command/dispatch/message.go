@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // ReplyID returns the ID of the message that carries a command's reply.
@@ -22,7 +23,7 @@ func ReplyID(command uuid.UUID) uuid.UUID { return uuid.NewSHA1(command, []byte(
 
 func encodeReply(e *entry) (outbox.Message, error) {
 	res, c := e.result, e.command
-	data, err := eventstore.Msgpack.Marshal(wire.Reply{
+	data, err := eventstore.Msgpack.Marshal(commands.Reply{
 		State: res.state, Code: res.code, Reason: res.reason, Result: res.value, ContentType: res.contentType, Stream: textOf(res.stream), Version: res.version,
 		Token: textOf(res.token),
 	})

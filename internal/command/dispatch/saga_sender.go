@@ -26,6 +26,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // SagaSender sends the commands of sagas through the outbox and reads their replies from it. It implements
@@ -196,7 +197,7 @@ func (s *SagaSender) Replies(saga string) (consumer.Source, func(eventstore.Reco
 }
 
 func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
-	id, r, err := wire.DecodeReply(e)
+	id, r, err := wire.DecodeReply[commands.Reply](e)
 	if err != nil {
 		return flow.Reply{}, err
 	}

@@ -255,7 +255,7 @@ func TestSagaSender(t *testing.T) {
 }
 
 func replyData(t *testing.T, state bus.OperationState) []byte {
-	data, err := eventstore.Msgpack.Marshal(wire.Reply{State: state})
+	data, err := eventstore.Msgpack.Marshal(commands.Reply{State: state})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -82,7 +82,7 @@ func TestHeaderErrorText(t *testing.T) {
 	msg := message.NewMessage("u-1", nil)
 	_, err := outbox.Decode(msg)
 	const want = `outbox: decode message "u-1": header ce_specversion "" is missing: ` +
-		`only messages of an outbox.Relay can be read here: give other publishers a topic of their own`
+		`only messages of Daybook's relay can be read here: give other publishers a topic of their own`
 	if err == nil || err.Error() != want {
 		t.Errorf("error is\n%v\nwant\n%s", err, want)
 	}

@@ -97,7 +97,7 @@ type boundedSource struct {
 	end eventstore.Position
 }
 
-func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	if !after.Before(s.end) {
 		return protocol.Page{Through: after}, nil
 	}
