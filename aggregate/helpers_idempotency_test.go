@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/store/protocol"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 )
 
 // outcomes stores the stub's idempotency keys. Its appends go through the stub, so that a test can make them fail.

@@ -13,8 +13,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/letteradmin"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/command/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/saga/sagatools"
+	"github.com/daybook-go/daybook/internal/ops/sagatools"
 )
 
 // maxJSONBytes limits one JSON block on a page.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/ops/sagatools"
 	"github.com/daybook-go/daybook/internal/saga/flow"
-	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

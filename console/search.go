@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/saga/sagatools"
+	"github.com/daybook-go/daybook/internal/ops/sagatools"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/store/protocol"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 )
 
 func TestStreamIDText(t *testing.T) {

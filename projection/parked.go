@@ -12,9 +12,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )

@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ops/erasing"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
-	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/projection/mirror"
 	"github.com/daybook-go/daybook/internal/store/losses"
 	"github.com/daybook-go/daybook/internal/store/pgsql"

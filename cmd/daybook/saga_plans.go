@@ -14,7 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/saga/sagatools"
+	"github.com/daybook-go/daybook/internal/ops/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/ops/sagatools"
 	"github.com/daybook-go/daybook/internal/saga/flow"
-	"github.com/daybook-go/daybook/internal/saga/sagatools"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/erasing"
 	"github.com/daybook-go/daybook/internal/ops/mover"
-	"github.com/daybook-go/daybook/internal/privacy/erasing"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/placement"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"

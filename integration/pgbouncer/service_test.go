@@ -22,7 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
-	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
+	"github.com/daybook-go/daybook/internal/ops/letteradmin"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/store/pgstore"

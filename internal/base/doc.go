@@ -9,6 +9,7 @@
 //   - sentinel: errors that commandhttp matches without importing pgx.
 //   - outage: recognizing a database outage.
 //   - inner: the part of a public type that only Daybook's packages reach.
+//   - forms: the encodings by which a store recognizes a repeated command.
 //   - finding: the type of a finding.
 //   - ctxvalue: the context values that several layers share. It has a rule of its own.
 //   - control: the names of the events that Daybook itself appends.

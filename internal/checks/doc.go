@@ -15,6 +15,7 @@
 //   - linearizability: concurrent commands against a sequential model.
 //   - boundaries: consistency boundaries and unique keys.
 //   - valuetest: common Go values in every place that stores them.
+//   - catchup: running projections until they have applied a write, for tests and benchmarks.
 //   - kits: how the work of the test kits grows.
 //   - release: the documented programs of the latest release, and the upgrades from every release.
 package checks

@@ -16,6 +16,7 @@
 //   - tokens/wide: the mark that stands for many partitions.
 //   - replaycheck: compares live states with replays, for the test kits and development databases.
 //   - streamfold: folding an aggregate's streams without its Go types, for rehearsals.
+//   - protocol: what stores and workers exchange: pages of the log and the outbox, partitions and stored headers.
 //   - buses: the engine that makes a command bus.
 //   - dispatch: the engine of queued commands, with its parts.
 package command

@@ -11,4 +11,7 @@
 //   - transfer: export and import of events as JSON Lines.
 //   - mover: copying a tenant to another store, for moves and adoptions.
 //   - reset: dropping a store, and finding what else depends on it.
+//   - erasing: making the API of erasures.
+//   - letteradmin: opening, counting and pruning dead letters.
+//   - sagatools: what the tools read of sagas beyond package admin.
 package ops

@@ -64,7 +64,7 @@ type Letters struct {
 	statusAt time.Time
 }
 
-// internals has what only App and the tools call. Package internal/messaging/letteradmin reaches it through [Letters].
+// internals has what only App and the tools call. Package internal/ops/letteradmin reaches it through [Letters].
 type internals struct{}
 
 type internalsPart = inner.Part[internals]

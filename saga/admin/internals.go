@@ -6,7 +6,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/inner"
 )
 
-// internals has what only App and the tools call. Package internal/saga/sagatools reaches it through an [Operator].
+// internals has what only App and the tools call. Package internal/ops/sagatools reaches it through an [Operator].
 type internals struct{}
 
 type internalsPart = inner.Part[internals]

@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/privacy/erasing"
+	"github.com/daybook-go/daybook/internal/ops/erasing"
 )
 
 // checkKMS refuses personal fields without a source of keys. A start fails on that when it opens the keys.

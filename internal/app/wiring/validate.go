@@ -8,8 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/inner"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/saga/flow"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Validate returns the mistakes of single registrations, and those that show only when all are known.

@@ -24,7 +24,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/privacy/erasing"
+	"github.com/daybook-go/daybook/internal/ops/erasing"
 	inventory "github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"

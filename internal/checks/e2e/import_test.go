@@ -21,7 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/preflight"
-	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
+	"github.com/daybook-go/daybook/internal/ops/letteradmin"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"

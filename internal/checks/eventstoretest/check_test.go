@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/internal/store/protocol"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 )
 
 // corruptStore alters the events that ReadAll (log) and ReadStream (stream) yield.

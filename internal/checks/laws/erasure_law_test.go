@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/privacy/erasing"
+	"github.com/daybook-go/daybook/internal/ops/erasing"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/admin"

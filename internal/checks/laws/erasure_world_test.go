@@ -19,7 +19,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/messaging/letteradmin"
+	"github.com/daybook-go/daybook/internal/ops/letteradmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox/deadletter"

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch/wire"
 	"github.com/daybook-go/daybook/internal/store/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // addressCopies are the columns in which the fixture leaves ann's address unencrypted.
@@ -48,7 +49,7 @@ var forget = operation{
 			t.Errorf("another process loads %+v, %v", cached.State, err)
 		}
 		for _, redacted := range livetest.QueryColumn[[]byte](t, s.pool, "SELECT data FROM daybook.outbox WHERE type = $1", wire.ReplyType) {
-			t.must(eventstore.Msgpack.Unmarshal(redacted, new(wire.Reply)))
+			t.must(eventstore.Msgpack.Unmarshal(redacted, new(commands.Reply)))
 		}
 		return nil
 	},

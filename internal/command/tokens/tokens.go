@@ -9,8 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/command/tokens/wide"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // maxStreams is the number of streams that a mark can list.

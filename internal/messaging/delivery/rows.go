@@ -8,8 +8,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Rows gives relays and subscriptions access to the outbox of a store. *postgres.Outbox implements it. Call

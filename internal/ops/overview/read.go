@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/inner"
-	"github.com/daybook-go/daybook/internal/privacy/erasing"
+	"github.com/daybook-go/daybook/internal/ops/erasing"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/store/blocking"

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Needs names the parts of events that a reader needs besides the position, the type, the stream, the tenant and the payload.

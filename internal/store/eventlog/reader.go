@@ -9,10 +9,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Unbounded is the upper bound of a range that extends to the end of the log.

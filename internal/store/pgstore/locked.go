@@ -16,10 +16,10 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/store/lockwait"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 	"github.com/daybook-go/daybook/internal/store/session"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )

@@ -11,9 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // tortureRoutes returns two filtered routes and one mapped route.

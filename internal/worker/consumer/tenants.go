@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/store/protocol"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 )
 
 // tenantSource implements Spec.ByTenant. It is not a [KeyReader], because the store does not know these keys.

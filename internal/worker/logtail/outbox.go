@@ -6,8 +6,8 @@ import (
 	"sort"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // The buffer holds at most maxRows outbox rows, and pagesize.Bytes of their messages.

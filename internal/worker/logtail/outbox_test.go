@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // newOutbox returns a log in which every event is also a message, on the topic that its type names.

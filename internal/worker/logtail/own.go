@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/store/pagesize"
-	"github.com/daybook-go/daybook/internal/store/protocol"
 )
 
 // Limits of the commits that a buffer remembers. The age is limited because a deletion may remove their rows.
