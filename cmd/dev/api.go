@@ -242,15 +242,15 @@ var (
 	// exposedType matches the internal types that the releases expose through aliases and signatures. apidiff reports
 	// changes to their members only under the internal name.
 	exposedType = regexp.MustCompile(`^- \./(` +
-		`internal/consumer\.(\(\*)?(HandlerError|ShutdownError|OnFailure|Source|Ref)|` +
+		`internal/(worker/)?consumer\.(\(\*)?(HandlerError|ShutdownError|OnFailure|Source|Ref)|` +
 		`internal/command/refusals\.(\(\*)?Effect|` +
-		`internal/ctxvalue/tenancy\.(\(\*)?State|` +
+		`internal/(base/)?ctxvalue/tenancy\.(\(\*)?State|` +
 		`internal/evolution/upcast\.(\(\*)?NewerVersionError|` +
 		`internal/(ops|base)/finding\.(\(\*)?Finding|` +
 		`internal/(ops|app)/rehearsal\.(\(\*)?(Report|Part)|` +
-		`internal/pg/pgsql\.(\(\*)?DB|` +
-		`internal/pg/tenantsql\.(\(\*)?(Row|Fence)|` +
+		`internal/(pg|store)/pgsql\.(\(\*)?DB|` +
+		`internal/(pg|store)/tenantsql\.(\(\*)?(Row|Fence)|` +
 		`internal/(command/)?streamend\.(\(\*)?Event|` +
-		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction|Condition)|` +
-		`internal/saga/store\.(\(\*)?Installed)\b`)
+		`internal/(saga/)?flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction|Condition)|` +
+		`saga/internal/store\.(\(\*)?Installed)\b`)
 )

@@ -23,7 +23,7 @@ func newTestAPICheck(t *testing.T) *apiCheck {
 }
 
 // The API check ignores changes to an internal type that exposedType does not list. The list must have each type that a
-// public alias names, and those of its fields. Signatures are left out, because they also connect Daybook's own packages.
+// public alias names, and those of its fields. Package archtest checks the signatures.
 func TestAliasedTypesAreListed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -53,9 +53,9 @@ func TestIncompatibleAPIChangesAreFound(t *testing.T) {
 	t.Parallel()
 	module := func(public, internal string) string {
 		return writeTree(t, fstest.MapFS{
-			"go.mod":                     {Data: []byte("module example.com/m\ngo 1.27\n")},
-			"p/p.go":                     {Data: []byte(`package p; import "example.com/m/internal/flow"; type Alias = flow.Reply;` + public)},
-			"internal/saga/flow/flow.go": {Data: []byte("package flow;" + internal)},
+			"go.mod":                {Data: []byte("module example.com/m\ngo 1.27\n")},
+			"p/p.go":                {Data: []byte(`package p; import "example.com/m/internal/flow"; type Alias = flow.Reply;` + public)},
+			"internal/flow/flow.go": {Data: []byte("package flow;" + internal)},
 		})
 	}
 	check := newTestAPICheck(t)

@@ -24,24 +24,24 @@ func TestOnlyDocumentedNamesNeedTheChangelog(t *testing.T) {
 		"p/p.go": `package p; import "example.com/m/internal/flow"; type Reply = flow.Reply
 			type Step[S any] struct{ Send S }; func (*Step[S]) Chained() {}; type I interface{ M() }
 			func Changed() {}; func Bare() {}; func InExample() {}; func InNote() {}; func Unshown() {}; func Twin() {}`,
-		"q/q.go":                     "package q; func Twin() {}",
-		"examples/shop/shop.go":      "package shop; type Cart struct{ Strict bool }",
-		"gone/gone.go":               "package gone; func F() {}",
-		"unshown/unshown.go":         "package unshown; func F() {}",
-		"internal/saga/flow/flow.go": "package flow; type Reply struct{ Late bool }",
-		"README.md":                  "Unshown is only a word here.\n```go\nm.InReadme(m.Config{Strict: true})\nstep().\n\tChained()\n```\n",
-		"docs/guide.md":              "See `p.Changed`, `Bare`, `Step.Send`, `p.I`, `reply.Late`, `gone.F`, `shop.Cart`, and `Twin` as in `q.Twin`.",
-		"docs/adr/note.md":           "`p.InNote`",
-		"examples/main.go":           `package main; import "example.com/m/p"; func main() { p.InExample() }`,
+		"q/q.go":                "package q; func Twin() {}",
+		"examples/shop/shop.go": "package shop; type Cart struct{ Strict bool }",
+		"gone/gone.go":          "package gone; func F() {}",
+		"unshown/unshown.go":    "package unshown; func F() {}",
+		"internal/flow/flow.go": "package flow; type Reply struct{ Late bool }",
+		"README.md":             "Unshown is only a word here.\n```go\nm.InReadme(m.Config{Strict: true})\nstep().\n\tChained()\n```\n",
+		"docs/guide.md":         "See `p.Changed`, `Bare`, `Step.Send`, `p.I`, `reply.Late`, `gone.F`, `shop.Cart`, and `Twin` as in `q.Twin`.",
+		"docs/adr/note.md":      "`p.InNote`",
+		"examples/main.go":      `package main; import "example.com/m/p"; func main() { p.InExample() }`,
 	})
 	current := func(changelog string) string {
 		return tree(map[string]string{
 			"m.go": "package m; type Config struct{}",
 			"p/p.go": `package p; import "example.com/m/internal/flow"; type Reply = flow.Reply
 				type Step[S any] struct{}; type I interface{ M(); N() }; func Changed(int) {}`,
-			"q/q.go":                     "package q; func Twin() {}",
-			"internal/saga/flow/flow.go": "package flow; type Reply struct{}",
-			"CHANGELOG.md":               "# Changelog\n\n## 2.0.0\n\n### Upgrading from 1.0.0\n\n" + changelog,
+			"q/q.go":                "package q; func Twin() {}",
+			"internal/flow/flow.go": "package flow; type Reply struct{}",
+			"CHANGELOG.md":          "# Changelog\n\n## 2.0.0\n\n### Upgrading from 1.0.0\n\n" + changelog,
 		})
 	}
 	check := newTestAPICheck(t)
