@@ -122,8 +122,8 @@ func TestInlineHandlerRejectsExistingEvents(t *testing.T) {
 	v.Inline = true
 	w := newFixture(t)
 	w.append("s", added{1})
-	if err := Install(t.Context(), w.pool, v); err == nil || !strings.Contains(err.Error(), "use a Runner") {
-		t.Errorf("Install after the first event: got %v, want advice to use a Runner", err)
+	if err := Install(t.Context(), w.pool, v); err == nil || !strings.Contains(err.Error(), "remove Inline") {
+		t.Errorf("Install after the first event: got %v, want advice to remove Inline", err)
 	}
 	defer func() {
 		if r := recover(); r == nil || !strings.Contains(r.(string), "Inline: is false") {

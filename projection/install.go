@@ -245,7 +245,7 @@ func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []ver
 			return fmt.Errorf("look for earlier events: %w", err)
 		}
 		if earlier != "" {
-			return errors.New("the log has events of its types, which an inline projection would miss: use a runner")
+			return errors.New("the log has events of its types, which an inline projection would miss: remove Inline, so that it is built from the log")
 		}
 	}
 	return d.setUpHandlers(ctx, tx, others)

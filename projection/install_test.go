@@ -202,7 +202,6 @@ func TestDefinitionsAreChecked(t *testing.T) {
 		"the name is taken":         {ok, ok},
 		"one store at a time":       {ok, View[string, count]{Name: "b", Version: 1, Events: testEvents, Folds: []Fold[string, count]{fold}, StoreSchema: "x"}},
 		"argument 1 is nil":         {nil},
-		"pass it to App.Project":    {View[string, count]{Name: "b", Version: 1, Events: testEvents, Folds: []Fold[string, count]{fold}, Inline: true}},
 		"there are no projections":  {},
 	} {
 		if _, err := NewRunner(pool, deadSource{}, Config{}, defs...); err == nil || !strings.Contains(err.Error(), want) {

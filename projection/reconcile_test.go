@@ -113,7 +113,7 @@ func TestDefinitionMustKeepAnAdoptedInlinePredecessor(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, inlineTally(1))
 	w.exec("DELETE FROM daybook.projection_versions")
-	if err := Install(t.Context(), w.pool, tallyView(2)); !strings.Contains(fmt.Sprint(err), "keep its definition") {
+	if err := Install(t.Context(), w.pool, tallyView(2)); !strings.Contains(fmt.Sprint(err), "keep passing its definition") {
 		t.Errorf("got %v, want advice to keep the definition", err)
 	}
 	w.install(inlineTally(1), tallyView(2))

@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"errors"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -190,6 +191,12 @@ func TestValidateOtherKinds(t *testing.T) {
 	}
 }
 
+// silentSender declares nothing about any command.
+type silentSender struct{ sagamanager.Sender }
+
+func (silentSender) Undeclared() map[reflect.Type]string { return nil }
+func (silentSender) ResultOf(reflect.Type) reflect.Type  { return nil }
+
 func TestValidateVersions(t *testing.T) {
 	t.Parallel()
 	f := parcelFlow()
@@ -203,7 +210,8 @@ func TestValidateVersions(t *testing.T) {
 		"another definition has the same name and version":                                                                       checkoutDefinition,
 		"": saga.Define(other), // only the state type differs
 	} {
-		_, err := sagamanager.New(nil, nil, nil, sagamanager.Config{}, checkoutDefinition, d)
+		// The invalid setting ends New after its checks.
+		_, err := sagamanager.New(nil, nil, silentSender{}, sagamanager.Config{Attempts: -1}, checkoutDefinition, d)
 		fault := (*saga.DefinitionError)(nil)
 		if found := errors.As(err, &fault); found != (text != "") || !strings.Contains(err.Error(), text) {
 			t.Errorf("want %q, got %v", text, err)

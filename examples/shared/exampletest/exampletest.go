@@ -29,9 +29,13 @@ func EmptyDatabase(t testing.TB) *pgxpool.Pool {
 	return pgtest.Empty(t)
 }
 
-// Store returns the event store of a migrated database, through an App without registrations.
+// Store returns the event store of a migrated database for reading, through an App without registrations.
 func Store(t testing.TB, pool *pgxpool.Pool) daybook.Store {
-	app := daybook.New(pool, daybook.Config{Roles: []daybook.Role{daybook.API}, Logger: slog.New(slog.DiscardHandler)})
+	app := daybook.New(pool, daybook.Config{
+		Roles:  []daybook.Role{daybook.API},
+		Accept: []string{"events-not-published"}, // it appends nothing
+		Logger: slog.New(slog.DiscardHandler),
+	})
 	t.Cleanup(app.Close)
 	return app.Store()
 }

@@ -38,6 +38,11 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	old, added := echoBus[refundAmount](nil), echoBus[refundLessFee](nil)
+	type withOptional struct {
+		Amount int
+		Tip    int `msgpack:",omitempty" json:",omitempty"`
+	}
+	withFee := echoBus[refundWithFee](nil)
 	migrated := echoBus[refundSum](nil, eventstore.RenameField(1, "Amount", "Sum"))
 	for name, c := range map[string]struct {
 		payload                 any
@@ -45,11 +50,12 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 		reason, result          string
 		afterWait               bus.OperationState
 	}{
-		"renamed field": {refundAmount{500}, old, echoBus[refundSum](nil), migrated, `RenameField(1, "Amount", "Sum")`, `{"Sum":500}`, bus.OperationFailed},
-		"newer command": {refundSum{500}, migrated, old, migrated, "newer", `{"Sum":500}`, bus.OperationFailed},
-		"newer event":   {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrNewerVersion), old, "newer", `{"Amount":500}`, bus.OperationFailed},
-		"unknown event": {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrUnknownType), old, "unknown event", `{"Amount":500}`, bus.OperationFailed},
-		"added field":   {refundLessFee{500, 7}, added, old, added, `"Fee"`, `{"Amount":500,"Fee":7}`, bus.OperationFailed},
+		"renamed field":  {refundAmount{500}, old, echoBus[refundSum](nil), migrated, `RenameField(1, "Amount", "Sum")`, `{"Sum":500}`, bus.OperationFailed},
+		"optional field": {refundWithFee{500, 7}, withFee, echoBus[withOptional](nil), old, `RenameField(1, "Fee", "Tip")`, `{"Amount":500}`, bus.OperationFailed},
+		"newer command":  {refundSum{500}, migrated, old, migrated, "newer", `{"Sum":500}`, bus.OperationFailed},
+		"newer event":    {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrNewerVersion), old, "newer", `{"Amount":500}`, bus.OperationFailed},
+		"unknown event":  {refundAmount{500}, old, echoBus[refundAmount](eventstore.ErrUnknownType), old, "unknown event", `{"Amount":500}`, bus.OperationFailed},
+		"added field":    {refundLessFee{500, 7}, added, old, added, `"Fee"`, `{"Amount":500,"Fee":7}`, bus.OperationFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -81,19 +87,13 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 
 func TestCommandWithARemovedFieldRunsAtOnce(t *testing.T) {
 	t.Parallel()
-	type withOptional struct {
-		Amount int
-		Tip    int `msgpack:",omitempty" json:",omitempty"`
-	}
-	for _, later := range []*bus.Bus{echoBus[refundAmount](nil), echoBus[withOptional](nil)} {
-		f := newFixture(t)
-		f.bus = echoBus[refundWithFee](nil)
-		id := f.send(refundWithFee{500, 7})
-		f.bus = later
-		f.run(Config{WaitForHandler: time.Hour})
-		if got := string(f.awaitState(id, bus.OperationDone).Result); got != `{"Amount":500}` {
-			t.Errorf("the handler received %s", got)
-		}
+	f := newFixture(t)
+	f.bus = echoBus[refundWithFee](nil)
+	id := f.send(refundWithFee{500, 7})
+	f.bus = echoBus[refundAmount](nil)
+	f.run(Config{WaitForHandler: time.Hour})
+	if got := string(f.awaitState(id, bus.OperationDone).Result); got != `{"Amount":500}` {
+		t.Errorf("the handler received %s", got)
 	}
 }
 
