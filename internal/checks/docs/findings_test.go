@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-const findingsPage = "docs/reference/findings.md"
+const findingsPage, findingsNote = "docs/reference/findings.md", "docs/adr/findings.md"
 
 var quotedCode = regexp.MustCompile("`([a-z]+(?:-[a-z]+)+)`")
 
-// findingRows returns the cells of each table row between a heading of the findings page and the next heading.
-func findingRows(t *testing.T, heading string) (rows [][]string) {
-	_, section, _ := strings.Cut(read(t, findingsPage), "# "+heading+"\n")
+// findingRows returns the cells of each table row between a heading of a page and the next heading.
+func findingRows(t *testing.T, page, heading string) (rows [][]string) {
+	_, section, _ := strings.Cut(read(t, page), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	for line := range strings.Lines(section) {
 		if strings.HasPrefix(line, "|") {
@@ -22,7 +22,7 @@ func findingRows(t *testing.T, heading string) (rows [][]string) {
 		}
 	}
 	if len(rows) < 3 {
-		t.Fatalf("%s has no table under %q", findingsPage, heading)
+		t.Fatalf("%s has no table under %q", page, heading)
 	}
 	return rows[2:]
 }
@@ -36,7 +36,7 @@ func codesIn(cell string) (codes []string) {
 
 func documentedCodes(t *testing.T) (codes []string) {
 	for _, heading := range []string{"Codes at start", "Incidents", "Codes of audits", "Codes that are only logged"} {
-		for _, row := range findingRows(t, heading) {
+		for _, row := range findingRows(t, findingsPage, heading) {
 			codes = append(codes, codesIn(row[0])...)
 		}
 	}
@@ -81,10 +81,10 @@ func TestEveryFindingHasOneClass(t *testing.T) {
 		}
 	}
 	var stopAStart []string
-	for _, row := range slices.Concat(findingRows(t, "Codes at start"), findingRows(t, "Incidents")) {
+	for _, row := range slices.Concat(findingRows(t, findingsPage, "Codes at start"), findingRows(t, findingsPage, "Incidents")) {
 		stopAStart = append(stopAStart, codesIn(row[0])...)
 	}
-	for _, row := range findingRows(t, "Stopped before harm") {
+	for _, row := range findingRows(t, findingsNote, "Stopped before harm") {
 		add(row[0])
 		if strings.TrimSpace(row[1]) == "" || !strings.Contains(row[2], "`Test") {
 			t.Errorf("%s: say what is stopped, and name the test", row[0])
@@ -95,14 +95,14 @@ func TestEveryFindingHasOneClass(t *testing.T) {
 			}
 		}
 	}
-	for _, row := range findingRows(t, "No library can prevent") {
+	for _, row := range findingRows(t, findingsNote, "No library can prevent") {
 		if add(row[0]); strings.TrimSpace(row[1]) == "" {
 			t.Errorf("%s: give the reason", row[0])
 		}
 	}
 	for _, code := range documentedCodes(t) {
 		if classes[code] != 1 {
-			t.Errorf("%s has %d classes in %s, want one", code, classes[code], findingsPage)
+			t.Errorf("%s has %d classes in %s, want one", code, classes[code], findingsNote)
 		}
 		delete(classes, code)
 	}

@@ -6,7 +6,6 @@ import "testing"
 // and rules stay in use, so none of these may move.
 var printedLinks = []string{
 	"docs/guides/row-security.md",
-	"docs/operations.md",
 	"docs/operations/deployment.md#database-roles",
 	"docs/operations/runbooks.md#a-checkpoint-is-ahead-of-the-log",
 	"docs/operations/runbooks.md#a-consumer-is-falling-behind",
@@ -16,6 +15,7 @@ var printedLinks = []string{
 	"docs/operations/runbooks.md#a-worker-is-down",
 	"docs/operations/runbooks.md#all-consumers-are-stalled",
 	"docs/operations/runbooks.md#an-erasure-does-not-finish",
+	"docs/operations/runbooks.md#check-reports-defects",
 	"docs/operations/runbooks.md#commands-are-failing",
 	"docs/operations/runbooks.md#commands-are-slow-or-shed",
 	"docs/operations/runbooks.md#dead-letters-are-waiting",

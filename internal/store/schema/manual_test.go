@@ -63,12 +63,15 @@ func columnList() string {
 	return list
 }
 
-// treatmentList has one row for all tables that op treats alike.
+// treatmentList has one row for all tables that op treats alike, unless it leaves them as they are.
 func treatmentList(op schema.Operation) string {
 	var treatments []schema.Treatment
 	names := map[schema.Treatment][]string{}
 	for _, t := range tablesByName() {
 		treatment := t.Treatment(op)
+		if treatment.Action == schema.Unaffected {
+			continue
+		}
 		if names[treatment] == nil {
 			treatments = append(treatments, treatment)
 		}
@@ -86,7 +89,7 @@ func treatmentList(op schema.Operation) string {
 
 var actions = []schema.Action{
 	schema.Deleted, schema.Redacted, schema.Shredded, schema.Reported, schema.Copied, schema.Recomputed,
-	schema.Awaited, schema.Recorded, schema.NotCopied, schema.Unaffected,
+	schema.Awaited, schema.Recorded, schema.NotCopied,
 }
 
 func capitalize(text string) string {
