@@ -99,7 +99,8 @@ func buildOnce(commit string, packages ...string) func() (string, error) {
 	})
 }
 
-// extractWithPrograms extracts a release into dir, and gives it the working tree's source of the test programs.
+// extractWithPrograms extracts a release into dir, and gives it the working tree's source of the test programs. Its bank
+// is the one without App.
 func extractWithPrograms(commit, dir string) error {
 	if err := release.Extract(context.Background(), root, commit, dir); err != nil {
 		return err
@@ -107,6 +108,10 @@ func extractWithPrograms(commit, dir string) error {
 	const programs = "internal/checks/release"
 	target := filepath.Join(dir, programs)
 	if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join(root, programs)))); err != nil {
+		return err
+	}
+	components := os.DirFS(filepath.Join(target, "testdata/components/bank"))
+	if err := errors.Join(os.RemoveAll(filepath.Join(dir, bank)), os.CopyFS(filepath.Join(dir, bank), components)); err != nil {
 		return err
 	}
 	for _, step := range upgradeSteps {
@@ -128,18 +133,14 @@ func extractWithPrograms(commit, dir string) error {
 // upgradeSteps are the steps of the changelog that the test programs have taken. A release gets the programs without
 // them, so the working tree must finish with each step what a release has begun without it.
 var upgradeSteps = []struct{ file, released, today string }{
-	{bank + "/domain.go", "Send: saga.Send(", "Do: saga.Send("},
-	{bank + "/domain.go", "Send: saga.Send(", "Do:   saga.Send("},
 	{shop + "/domain.go", "Send: saga.Send(", "Do: saga.Send("},
 	{shop + "/domain.go", "", ".Offset(0)"},
-	{bank + "/service.go", "", " ForeignTables: true,"},
 	{shop + "/domain.go", "", " Late: window.CountLate,"},
 	{courier + "/main.go", "", `cfg.Accept = append(cfg.Accept, "tenant-sql-converted")`},
 	{fleet + "/main.go", "", `cfg.Accept = append(cfg.Accept, "tenant-sql-converted")`},
 	{market + "/main.go", "", `cfg.Accept = append(cfg.Accept, "tenant-sql-converted")`},
 	{grocer + "/payouts.go", "", ", bus.CallsOut()"},
 	{market + "/domain.go", "", ", bus.CallsOut()"},
-	{bank + "/domain.go", "", ".Earlier(saga.IgnoreEarlier)"},
 	{caterer + "/parties.go", "", ".Earlier(saga.IgnoreEarlier)"},
 	{caterer + "/parties.go", "", " Earlier: saga.CountEarlier,"},
 	{grocer + "/baskets.go", "", ".Earlier(saga.IgnoreEarlier)"},
@@ -154,10 +155,8 @@ var upgradeSteps = []struct{ file, released, today string }{
 	{market + "/sagas.go", "", ` Notifications: []string{"charge"},`},
 	{shop + "/domain.go", "", " CompatibleWith: version - 1,"},
 	{"internal/checks/release/library/main.go", "", " CompatibleWith: version - 1,"},
-	{bank + "/domain.go", "", ", saga.HoldSecond()"},
 	{teller + "/main.go", "", ", saga.HoldSecond()"},
 	{teller + "/main.go", "", ".HoldSecond()"},
-	{bank + "/domain.go", "", ".HoldSecond()"},
 	{caterer + "/parties.go", "", ".HoldSecond()"},
 	{courier + "/domain.go", "", ".HoldSecond()"},
 	{fleet + "/domain.go", "", ".HoldSecond()"},

@@ -16,7 +16,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-const wantBankOutput = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
+// As the changelog says, an App ignores the snapshots of a program without App.
+const wantBankOutput = `loaded: {560 4 [100 200 300 -40]} from a snapshot: false
 repeated: [true true true]
 at the token: {25 3 [13 7 5]}
 checking: {1559 6 [100 200 300 -40 -1 1000]} 1559

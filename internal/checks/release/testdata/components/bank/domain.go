@@ -67,21 +67,21 @@ var balances = projection.View[string, account]{
 // transfer debits the sender, waits for approval and credits the recipient.
 var transfer = saga.Define(saga.Process[requested]{
 	Name: "transfer", Version: 1, Events: events,
-	Start: saga.StartOn(func(e saga.Event[requested]) requested { return e.Payload }).HoldSecond(),
+	Start: saga.StartOn(func(e saga.Event[requested]) requested { return e.Payload }),
 	Steps: []saga.Step[requested]{
 		{
 			Name: "debit",
-			Do:   saga.Send(func(r requested) (string, post) { return r.From, post{-r.Cents} }),
+			Send: saga.Send(func(r requested) (string, post) { return r.From, post{-r.Cents} }),
 			Undo: saga.Send(func(r requested) (string, post) { return r.From, post{r.Cents} }),
 			Succeeded: []saga.Answer[requested]{saga.OnKey(
-				saga.KeyOf(func(e saga.Event[approved]) string { return e.Stream.ID }).Earlier(saga.IgnoreEarlier),
+				saga.KeyOf(func(e saga.Event[approved]) string { return e.Stream.ID }),
 				func(r requested, _ saga.Event[approved]) requested { return r })},
 			Deadline: 24 * time.Hour,
 		},
-		{Name: "credit", Do: saga.Send(func(r requested) (string, post) { return r.To, post{r.Cents} }), Pivot: true},
+		{Name: "credit", Send: saga.Send(func(r requested) (string, post) { return r.To, post{r.Cents} }), Pivot: true},
 	},
 })
 
 // fee charges the sender an hour after the request.
 var fee = saga.After("fee", time.Hour, events,
-	saga.When(func(e saga.Event[requested]) (string, post) { return e.Payload.From, post{-1} }), saga.Unless(), saga.HoldSecond())
+	saga.When(func(e saga.Event[requested]) (string, post) { return e.Payload.From, post{-1} }), saga.Unless())

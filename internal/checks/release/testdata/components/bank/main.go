@@ -1,4 +1,4 @@
-// Command bank is the application of the upgrade test, which builds it against each release and the working tree.
+// Command bank is the application of the upgrade test as each release runs it: from components, without App.
 // It may use only the API of the first release. DAYBOOK_DATABASE_URL names its database.
 //
 //	bank migrate        install or upgrade the schema

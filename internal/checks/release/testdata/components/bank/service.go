@@ -35,7 +35,7 @@ type service struct {
 // creates a dead letter.
 func audit(poison int64) projection.Projection {
 	return projection.Projection{
-		Name: "audit", Version: 1, ForeignTables: true, Events: events,
+		Name: "audit", Version: 1, Events: events,
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[posted]) error {
 			if e.Payload.Cents == poison {
 				return errors.New("unsupported amount")
