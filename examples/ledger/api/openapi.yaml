@@ -10,7 +10,7 @@ tags:
   - {name: entries, description: Journal entries and their reversals}
   - {name: accounts, description: Accounts and their terms}
   - {name: balances, description: 'Account balances, from a read model'}
-  - {name: operations, description: Asynchronous commands}
+  - {name: operations, description: Queued commands}
   - {name: service, description: Health checks and API metadata}
 
 paths:
@@ -375,7 +375,7 @@ paths:
     get:
       tags: [operations]
       operationId: getOperation
-      summary: Get the status of an asynchronous command. A failed command also has status 200.
+      summary: Get the status of a queued command. A failed command also has status 200.
       description: |
         With `Accept: text/event-stream`, each change is sent as an event until the command finishes.
         An operation is visible only to the caller who sent the command, until one day after it finishes.
@@ -821,7 +821,7 @@ components:
         working: {type: boolean}
     Operation:
       description: |
-        An asynchronous command. State `done` has a result. States `refused`, `expired` and `failed` have the problem that a
+        A queued command. State `done` has a result. States `refused`, `expired` and `failed` have the problem that a
         synchronous request would have returned.
       type: object
       additionalProperties: false

@@ -30,9 +30,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/command/buses"
-	"github.com/daybook-go/daybook/internal/command/dispatch"
-	"github.com/daybook-go/daybook/internal/messaging/inboxworker"
-	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -128,12 +125,8 @@ func errorsByStatus() map[int]map[string]error {
 			"outbox.NotInstalledError":          &outbox.NotInstalledError{},
 			"outbox.PublishError":               &outbox.PublishError{Err: cause},
 			"outbox.ShutdownError":              &outbox.ShutdownError{},
-			"outbox/commands.NotInstalledError": &dispatch.NotInstalledError{},
-			"outbox/commands.ShutdownError":     &dispatch.ShutdownError{},
 			"outbox/inbox.GapError":             &inbox.GapError{},
-			"outbox/inbox.NotInstalledError":    &inboxworker.NotInstalledError{},
 			"outbox/inbox.ShapeError":           &inbox.ShapeError{},
-			"outbox/inbox.ShutdownError":        &inboxworker.ShutdownError{},
 			"outbox/inbox.UnreadableError":      &inbox.UnreadableError{Err: cause},
 			"projection.ErrInsideHandler":       projection.ErrInsideHandler,
 			"projection.HandlerError":           &projection.HandlerError{Err: cause},
@@ -141,7 +134,6 @@ func errorsByStatus() map[int]map[string]error {
 			"projection.ShapeError":             &projection.ShapeError{},
 			"projection.ShutdownError":          &projection.ShutdownError{},
 			"saga.DefinitionError":              &saga.DefinitionError{},
-			"saga.NotInstalledError":            &sagamanager.NotInstalledError{},
 			"saga/schedule.ErrLost":             schedule.ErrLost,
 		},
 		503: {
