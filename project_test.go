@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
@@ -70,9 +71,28 @@ func TestProjectionHasSettingsOfItsOwn(t *testing.T) {
 }
 
 var (
-	placedOrders = apptest.StatusView("placed_orders")
-	placedRoute  = eventstore.Route{Topic: "placed", Types: []string{"order.placed"}}
+	placedOrders = projection.View[string, apptest.Order]{Name: "placed_orders", Version: 1, Events: apptest.Events,
+		Folds: []projection.Fold[string, apptest.Order]{projection.On(projection.ByStream, apptest.Fold[apptest.Placed])}}
+	placedRoute = eventstore.Route{Topic: "placed", Types: []string{"order.placed"}}
+	// firstRoute selects by content, so the log cannot replace its topic.
+	firstRoute = eventstore.Route{Topic: "first", Where: func(s eventstore.StreamID, _ eventstore.EventData) bool { return s.ID == "1" }}
 )
+
+func subscribeToFirst(app *daybook.App, broker *gochannel.GoChannel, view projection.Definition) {
+	apptest.RegisterShop(app)
+	app.PublishRoute(firstRoute, broker)
+	app.Project(view)
+	app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "first"}, view)
+}
+
+func wantNoSecondOrder(t *testing.T, pool *pgxpool.Pool) {
+	t.Helper()
+	var rows int
+	livetest.Check(t, pool.QueryRow(t.Context(), "SELECT count(*) FROM readmodels.placed_orders").Scan(&rows))
+	if apptest.WantStatus(t, pool, placedOrders, "1", "placed"); rows != 1 {
+		t.Errorf("the view has %d rows, but its topic has one order", rows)
+	}
+}
 
 func subscribeToPlaced(app *daybook.App, broker interface {
 	message.Publisher
@@ -91,23 +111,23 @@ func newChannel(t *testing.T) *gochannel.GoChannel {
 	return broker
 }
 
-// The view of the topic never sees that the order is shipped, although it has a fold for that event.
+// The view of the topic never sees the second order, although it has a fold for that event.
 func TestProjectionHasATopicOfItsOwn(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool, broker, target := pgtest.New(t), newChannel(t), new(mirrortest.Target[string, apptest.Order])
 	register := func(app *daybook.App) {
-		apptest.RegisterShop(app)
-		subscribeToPlaced(app, broker)
+		subscribeToFirst(app, broker, placedOrders)
 		app.Mirror(projection.NewMirror("cache", placedOrders, target.Apply))
 	}
 	app := apptest.Start(t, apptest.New(t, pool, register))
 	apptest.PlaceOrder(t, app, "1")
+	apptest.PlaceOrder(t, app, "2")
 	want := func() {
 		t.Helper()
 		livetest.Check(t, apptest.WaitIdle(t, app))
-		apptest.WantStatus(t, pool, apptest.OrderStatus, "1", "shipped")
-		apptest.WantStatus(t, pool, placedOrders, "1", "placed")
+		apptest.WantStatus(t, pool, apptest.OrderStatus, "2", "shipped")
+		wantNoSecondOrder(t, pool)
 		if rows := target.Rows(""); rows["1"].Status != "placed" {
 			t.Errorf("the mirror has %v", rows)
 		}
@@ -132,17 +152,54 @@ func TestDevelopmentBuildsAProjectionOnlyFromItsTopic(t *testing.T) {
 	livetest.Check(t, development.Mark(t.Context(), pool))
 	first := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
 		apptest.RegisterShop(app)
-		app.PublishRoute(placedRoute, broker)
+		app.PublishRoute(firstRoute, broker)
 	}))
 	apptest.PlaceOrder(t, first, "1")
+	apptest.PlaceOrder(t, first, "2")
 	livetest.Check(t, apptest.WaitIdle(t, first))
 	first.Close()
-	second := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
-		apptest.RegisterShop(app)
+	second := daybook.New(pool, daybook.Config{Accept: []string{"topic-lacks-history:placed_orders"}})
+	t.Cleanup(second.Close)
+	subscribeToFirst(second, broker, placedOrders)
+	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, second)))
+	wantNoSecondOrder(t, pool)
+}
+
+func TestProjectionOfATopicOfTypesGetsEventsThatPrecedeTheRoute(t *testing.T) {
+	t.Parallel()
+	pool, broker := pgtest.New(t), newChannel(t)
+	api := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) }, daybook.API)
+	livetest.Check(t, api.Migrate(t.Context()))
+	apptest.PlaceOrder(t, api, "1")
+	api.Close()
+	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
+		apptest.RegisterOrders(app)
 		subscribeToPlaced(app, broker)
 	}))
-	livetest.Check(t, apptest.WaitIdle(t, second))
-	apptest.WantStatus(t, pool, placedOrders, "1", "placed")
+	apptest.PlaceOrder(t, app, "2")
+	want := func() {
+		t.Helper()
+		livetest.Check(t, apptest.WaitIdle(t, app))
+		apptest.WantStatus(t, pool, placedOrders, "1", "placed")
+		apptest.WantStatus(t, pool, placedOrders, "2", "placed")
+	}
+	want()
+	livetest.Check(t, admin.New(pool, "").Rebuild(t.Context(), placedOrders.Name))
+	want()
+}
+
+func TestNewVersionThatCanReadOnlyItsTopicIsRefused(t *testing.T) {
+	t.Parallel()
+	pool, broker, next := pgtest.New(t), newChannel(t), placedOrders
+	next.Version, next.CompatibleWith = 2, 1
+	release := func(view projection.Definition) *daybook.App {
+		return apptest.New(t, pool, func(app *daybook.App) { subscribeToFirst(app, broker, view) }, daybook.API)
+	}
+	first := release(placedOrders)
+	livetest.Check(t, first.Migrate(t.Context()))
+	apptest.PlaceOrder(t, first, "1")
+	apptest.WantError(t, release(next).Migrate(t.Context()), "topic-lacks-history:placed_orders", `"order.placed"`, "so that it reads the log")
+	livetest.Check(t, release(placedOrders).Migrate(t.Context()))
 }
 
 func TestProjectionOfATopicResumesFromItsCheckpoint(t *testing.T) {
@@ -186,7 +243,9 @@ func TestSettingsAndTopicsThatCannotApplyAreRefused(t *testing.T) {
 	inline.Inline, fromLog.FromLog = true, true
 	target := new(mirrortest.Target[string, apptest.Order])
 	app := apptest.New(t, pgtest.Empty(t), func(app *daybook.App) {
+		apptest.RegisterOrders(app)
 		subscribeToPlaced(app, broker)
+		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "placed"}, tuned)
 		app.ProjectWith(nil, fromLog)
 		app.ProjectWith(func(c *projection.Config) { c.BatchSize = -1 }, tuned, inline)
 		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "plcaed"}, placedOrders, fromLog, apptest.OrderStatus)
@@ -195,5 +254,5 @@ func TestSettingsAndTopicsThatCannotApplyAreRefused(t *testing.T) {
 	})
 	apptest.WantError(t, app.Migrate(t.Context()), "the function is nil", "BatchSize: -1", `"inline" version 1 is inline`,
 		`does not publish topic "plcaed"`, `already consumes "placed"`, "remove FromLog", `"order_status" version 1 is inline or not registered`,
-		"projection 1 is nil", "give each mirror its own name")
+		`reads ["order.paid" "order.shipped"], which the route leaves out`, "projection 1 is nil", "give each mirror its own name")
 }

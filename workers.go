@@ -66,7 +66,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		}
 	}
 
-	// subscribe returns nil if the subscription is invalid. catchUp is nil unless the topic carries the whole log.
+	// subscribe returns nil if the subscription is invalid. catchUp is nil unless the topic gives its readers what the log would.
 	subscribe := func(s *wiring.Subscription, catchUp consumer.Source) *delivery.Subscription {
 		config := delivery.SubscriptionConfig{SubscriptionConfig: s.Config, CatchUp: catchUp}
 		topic, err := delivery.NewSubscription(from.outbox(), s.Broker, config)
@@ -91,7 +91,11 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	ownTopics := map[*wiring.Subscription]*delivery.Subscription{}
 	for _, s := range w.ProjectionTopics {
 		if cfg.hasRole(Projections) {
-			ownTopics[s] = subscribe(s, nil)
+			var catchUp consumer.Source
+			if w.MatchesLog(s) {
+				catchUp = from.log()
+			}
+			ownTopics[s] = subscribe(s, catchUp)
 		}
 	}
 

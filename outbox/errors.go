@@ -83,9 +83,9 @@ type LostError struct {
 // Error names the consumer, the lost positions and the remedy.
 func (e *LostError) Error() string {
 	if e.Applied.IsZero() {
-		return fmt.Sprintf("outbox: consumer %q of group %q cannot read topic %q from the beginning, because cleanup removed its messages "+
-			"up to position %s: start it with StartAt: outbox.AtHead, or let it read the log",
-			e.Consumer, e.Group, e.Topic, e.Cleaned)
+		return fmt.Sprintf("outbox: a consumer of group %q cannot read topic %q from the beginning, because cleanup removed its messages "+
+			"up to position %s: let it read the log, or set StartAt: outbox.AtHead if it needs none of them",
+			e.Group, e.Topic, e.Cleaned)
 	}
 	return fmt.Sprintf("outbox: consumer %q of group %q has applied topic %q up to position %s, but cleanup removed the messages up to %s "+
 		"because the group was behind for longer than the retention: deploy a new version that starts at the head, "+

@@ -178,7 +178,7 @@ func (f follower) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, ed
 	var rebuilt []string
 	for _, s := range slices.Concat(views, others) {
 		kept := "it reads a topic, whose messages may differ from the log"
-		if f.Program.TopicOf(consumer.Ref(s.Ref)) == nil {
+		if topic := f.Program.TopicOf(consumer.Ref(s.Ref)); topic == nil || f.Program.MatchesLog(topic) {
 			if kept, err = s.Replace(ctx, pool, head.Ordinal()); err != nil {
 				return err
 			}

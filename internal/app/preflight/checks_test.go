@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/buses"
 	"github.com/daybook-go/daybook/internal/command/dispatch/limits"
@@ -29,7 +30,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
+	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -50,6 +53,7 @@ var scenarios = map[string]struct {
 	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "security of tenants", "tables of tenants", "backup roles", "SQL of tenants"}},
 	"erasures":      {testErasures, []string{"erasures", "remainders of erasures"}},
 	"declarations":  {testDeclarations, []string{"declarations of projections"}},
+	"topics":        {testTopics, []string{"history of topics"}},
 	"mirrors":       {testMirrors, []string{"mirrors"}},
 	"losses":        {testLosses, []string{"lost commits"}},
 }
@@ -126,6 +130,22 @@ func testStoredEvents(f *fixture) {
 	}, pgstore.ImportConfig{})
 	livetest.Check(f, err)
 	f.raises(same, "imported data", "order.lost")
+}
+
+func testTopics(f *fixture) {
+	f.Pool = pgtest.New(f)
+	f.install(orders)
+	f.open()
+	view := totalsView("totals", sum)
+	view.Inline = false
+	subscribed := f.release(orders, func(r *Release) {
+		r.Program.Async = []projection.Definition{view}
+		r.Program.Routes = []eventstore.Route{{Topic: "orders", Categories: []string{"order"}}}
+		r.Program.ProjectionTopics = []*wiring.Subscription{{Config: outbox.SubscriptionConfig{Topic: "orders"}, Readers: []consumer.Ref{view.ConsumerRef()}}}
+	})
+	f.passes(subscribed, "history of topics")
+	f.place("order", "1")
+	f.raises(subscribed, "history of topics", "topic-lacks-history:totals")
 }
 
 func testViews(f *fixture) {

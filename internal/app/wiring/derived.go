@@ -28,10 +28,10 @@ func InspectAll(projections []projection.Definition) (subjects []viewcheck.Subje
 	return subjects, nil
 }
 
-// ConsumesWholeLog reports whether p receives every event of the log, unchanged.
+// ConsumesWholeLog reports whether p receives every event of its types in the log, unchanged.
 func (w *Program) ConsumesWholeLog(p projection.Definition) bool {
-	if w.TopicOf(p.ConsumerRef()) != nil {
-		return false
+	if s := w.TopicOf(p.ConsumerRef()); s != nil {
+		return w.MatchesLog(s)
 	}
 	s := w.EventTopic
 	return s == nil || p.IsInline() || slices.ContainsFunc(w.Routes, func(r eventstore.Route) bool {

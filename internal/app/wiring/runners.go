@@ -2,8 +2,6 @@ package wiring
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/worker/consumer"
@@ -42,34 +40,4 @@ func (w *Program) Runners() (all []*Runner) {
 		}
 	}
 	return all
-}
-
-// TopicOf returns the subscription that names the projection, or nil.
-func (w *Program) TopicOf(ref consumer.Ref) *Subscription {
-	for _, s := range w.ProjectionTopics {
-		if slices.Contains(s.Readers, ref) {
-			return s
-		}
-	}
-	return nil
-}
-
-// checkProjectionTopics refuses a subscription that would never feed the projections that it names.
-func (w *Program) checkProjectionTopics() error {
-	var errs []error
-	for _, s := range w.ProjectionTopics {
-		topic := s.Config.Topic
-		if !slices.Contains(w.Topics, topic) {
-			errs = append(errs, fmt.Errorf("App.Subscribe: this App does not publish topic %q: call App.PublishRoute for it, "+
-				"or app.Relay(broker, %[1]q) if its messages are enqueued, or use App.Inbox for another service's topic", topic))
-		}
-		for _, ref := range s.Readers {
-			if !slices.ContainsFunc(w.Async, func(p projection.Definition) bool { return p.ConsumerRef() == ref }) {
-				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s is inline or not registered: pass it to App.Project, without Inline", topic, ref))
-			} else if first := w.TopicOf(ref); first != s {
-				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s already consumes %q: name it in one call", topic, ref, first.Config.Topic))
-			}
-		}
-	}
-	return errors.Join(errs...)
 }

@@ -42,8 +42,8 @@ type SubscriptionConfig struct {
 	// group was declared lost. It also lets a consumer switch between the log and the topic. If it is nil, consumers
 	// catch up from the outbox.
 	//
-	// Set it only if the topic carries every event of the log unchanged: the route has no filter and no mapping, and
-	// every process that appends has the route.
+	// Set it only if the topic carries every event that its consumers read, unchanged, and every process that appends
+	// has the route.
 	CatchUp consumer.Source
 }
 
@@ -81,10 +81,11 @@ type Subscription struct {
 }
 
 var (
-	_ consumer.Stream        = (*Subscription)(nil)
-	_ consumer.Beginner      = (*Subscription)(nil)
-	_ consumer.CatchUpSource = (*Subscription)(nil)
-	_ lease.ReportedSource   = (*Subscription)(nil)
+	_ consumer.Stream          = (*Subscription)(nil)
+	_ consumer.Beginner        = (*Subscription)(nil)
+	_ consumer.CatchUpSource   = (*Subscription)(nil)
+	_ consumer.ResumableSource = (*Subscription)(nil)
+	_ lease.ReportedSource     = (*Subscription)(nil)
 )
 
 type counts struct{ received, duplicates, gapMessages, overruns, refused, silenceTimeouts atomic.Int64 }
@@ -140,6 +141,11 @@ func (s *Subscription) Carries() string {
 		return ""
 	}
 	return registry.TopicSource(s.cfg.Topic)
+}
+
+// CanResume lets a consumer go on that has read this topic without [SubscriptionConfig.CatchUp].
+func (s *Subscription) CanResume(stored string) bool {
+	return stored == registry.TopicSource(s.cfg.Topic)
 }
 
 // CatchesUpFrom returns [SubscriptionConfig.CatchUp].
