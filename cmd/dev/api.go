@@ -157,6 +157,9 @@ func (a *apiCheck) breaks(ctx context.Context, old, current string) ([]apiChange
 			name := move[0] + "." + c.name
 			if moved[name] == move[1]+"."+c.name || reported[name] && strings.Contains(c.line, ": value changed") {
 				changes = append(changes, c)
+				for _, m := range c.internalMoves() { // the type of a member has moved too
+					moved[m.from+"."+m.name] = m.to + "." + m.name
+				}
 			}
 		}
 	}
