@@ -56,6 +56,13 @@ func (o *payloadBatches) ObserveBatch(b eventstore.BatchObservation) {
 	}
 }
 
+// payloadNoReader replaces the waiter of readers, which would wait for the active version. That one never runs here.
+type payloadNoReader struct{}
+
+func (payloadNoReader) WaitFor(context.Context, eventstore.Token, ...projection.Named) error {
+	return nil
+}
+
 func (p payloadProgram) run(t *testing.T) {
 	pool, keyset := pgtest.New(t), filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
@@ -93,7 +100,7 @@ func (p payloadProgram) run(t *testing.T) {
 		named = append(named, v)
 	}
 	untilPause := newRunner(catchup.Prefix(livetest.Engine(store).Log(), pause))
-	livetest.Check(t, catchup.To(t.Context(), pool, untilPause.Run, projection.NewWaiter(pool, projection.WaiterConfig{}), pause, named))
+	livetest.Check(t, catchup.To(t.Context(), pool, untilPause.Run, payloadNoReader{}, pause, named))
 	for _, v := range p.Views {
 		p.compare(t, pool, v, p.Pause)
 	}
