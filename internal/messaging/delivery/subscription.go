@@ -187,7 +187,8 @@ func (s *Subscription) Wait(ctx context.Context, after eventstore.Position) erro
 func (s *Subscription) Stats() outbox.Stats {
 	c := &s.counts
 	return outbox.Stats{
-		c.received.Load(), c.duplicates.Load(), c.gapMessages.Load(), c.overruns.Load(), c.refused.Load(), c.silenceTimeouts.Load(),
+		Received: c.received.Load(), Repeated: c.duplicates.Load(), Filled: c.gapMessages.Load(),
+		Overruns: c.overruns.Load(), Refused: c.refused.Load(), Silences: c.silenceTimeouts.Load(),
 	}
 }
 

@@ -149,16 +149,16 @@ func TestAcceptGap(t *testing.T) {
 	if _, _, err := inbox.AcceptGap(ctx, fx.pool, ref, 3, inbox.By{Actor: "ann"}); err == nil {
 		t.Error("a gap was accepted without a reason")
 	}
-	if _, _, err := inbox.AcceptGap(ctx, fx.pool, ref, 4, inbox.By{"ann", "why not"}); !errors.Is(err, inbox.ErrNoGap) {
+	if _, _, err := inbox.AcceptGap(ctx, fx.pool, ref, 4, inbox.By{Actor: "ann", Reason: "why not"}); !errors.Is(err, inbox.ErrNoGap) {
 		t.Errorf("partition without a gap: got %v, want ErrNoGap", err)
 	}
-	if _, _, err := inbox.AcceptGap(ctx, fx.pool, ref, 99, inbox.By{"ann", "why not"}); err == nil || errors.Is(err, inbox.ErrNoGap) {
+	if _, _, err := inbox.AcceptGap(ctx, fx.pool, ref, 99, inbox.By{Actor: "ann", Reason: "why not"}); err == nil || errors.Is(err, inbox.ErrNoGap) {
 		t.Errorf("unknown partition: got %v, want an error other than ErrNoGap", err)
 	}
-	if _, _, err := inbox.AcceptGap(ctx, fx.pool, inbox.Ref{Name: "other"}, 3, inbox.By{"ann", "why not"}); err == nil || errors.Is(err, inbox.ErrNoGap) {
+	if _, _, err := inbox.AcceptGap(ctx, fx.pool, inbox.Ref{Name: "other"}, 3, inbox.By{Actor: "ann", Reason: "why not"}); err == nil || errors.Is(err, inbox.ErrNoGap) {
 		t.Errorf("unknown inbox: got %v, want an error other than ErrNoGap", err)
 	}
-	from, upTo, err := inbox.AcceptGap(ctx, fx.pool, ref, 3, inbox.By{"ann", "the topic was purged"})
+	from, upTo, err := inbox.AcceptGap(ctx, fx.pool, ref, 3, inbox.By{Actor: "ann", Reason: "the topic was purged"})
 	if err != nil || from.Ordinal() != first[4].position || upTo.Ordinal() != lost[1].position {
 		t.Fatalf("AcceptGap = %s, %s, %v; want the range of the lost messages", from, upTo, err)
 	}
@@ -183,7 +183,7 @@ func TestRebase(t *testing.T) {
 	want := fx.pub.nextN(30, func(i int) int { return i % 8 })
 	fx.broker.send(events(want)...)
 	fx.waitAcked()
-	by := inbox.By{"ann", "filled from an export"}
+	by := inbox.By{Actor: "ann", Reason: "filled from an export"}
 	if err := inbox.Rebase(t.Context(), fx.pool, inbox.Ref{Name: "stock"}, inbox.Base{Partition: inbox.AllPartitions, Position: eventstore.PositionAt(at)}, by); err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +219,7 @@ func TestNewEpochStopsInboxUntilRebase(t *testing.T) {
 	fx.exec("DELETE FROM applied WHERE position > $1", first[9].position) // revert the messages after the restore point
 	err := inbox.Rebase(t.Context(), fx.pool, inbox.Ref{Name: "stock"}, inbox.Base{
 		Partition: inbox.AllPartitions, Position: eventstore.PositionAt(first[9].position), Epoch: restored.epoch,
-	}, inbox.By{"ann", "restored to yesterday"})
+	}, inbox.By{Actor: "ann", Reason: "restored to yesterday"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -62,7 +62,7 @@ func TestNewEpochWithBlockedKeys(t *testing.T) {
 	fx.exec("DELETE FROM applied WHERE position > $1", first[9].position)
 	err := inbox.Rebase(t.Context(), fx.pool, inbox.Ref{Name: "stock"}, inbox.Base{
 		Partition: inbox.AllPartitions, Position: eventstore.PositionAt(first[9].position), Epoch: restored.epoch,
-	}, inbox.By{"ann", "restored to yesterday"})
+	}, inbox.By{Actor: "ann", Reason: "restored to yesterday"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestLatestInNewEpoch(t *testing.T) {
 	fx.exec("DELETE FROM applied")
 	err := inbox.Rebase(t.Context(), fx.pool, inbox.Ref{Name: "stock"}, inbox.Base{
 		Partition: inbox.AllPartitions, Position: eventstore.PositionAt(first[9].position), Epoch: restored.epoch,
-	}, inbox.By{"ann", "restored to yesterday"})
+	}, inbox.By{Actor: "ann", Reason: "restored to yesterday"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func TestRebaseWithBlockedKeys(t *testing.T) {
 		fx.eventually("two keys are blocked", func() bool { return queryValue[int](fx, "SELECT count(*)::int FROM daybook.parked") == 2 })
 		stop()
 		to := inbox.Base{Partition: partition, Position: eventstore.PositionAt(fx.pub.position)}
-		if err := inbox.Rebase(t.Context(), fx.pool, inbox.Ref{Name: "stock"}, to, inbox.By{"ann", "filled from a file"}); err != nil {
+		if err := inbox.Rebase(t.Context(), fx.pool, inbox.Ref{Name: "stock"}, to, inbox.By{Actor: "ann", Reason: "filled from a file"}); err != nil {
 			t.Fatal(err)
 		}
 		moved := 2

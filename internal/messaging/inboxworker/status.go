@@ -45,14 +45,14 @@ type state struct {
 // Stats implements [inbox.Inbox.Stats].
 func (in *Inbox) Stats() inbox.Stats {
 	s := &in.state
-	return inbox.Stats{s.received.Load(), s.repeated.Load(), s.refused.Load(), s.stored.Load()}
+	return inbox.Stats{Received: s.received.Load(), Repeated: s.repeated.Load(), Refused: s.refused.Load(), Stored: s.stored.Load()}
 }
 
 // Lag implements [inbox.Inbox.Lag].
 func (in *Inbox) Lag() inbox.Lag {
 	in.state.mu.Lock()
 	defer in.state.mu.Unlock()
-	return inbox.Lag{in.state.lag, in.state.lagAt, in.state.broker.Subscribed(), slices.Clone(in.state.gaps)}
+	return inbox.Lag{Delay: in.state.lag, At: in.state.lagAt, Subscribed: in.state.broker.Subscribed(), Gaps: slices.Clone(in.state.gaps)}
 }
 
 // Health implements [inbox.Inbox.Health].
@@ -82,7 +82,7 @@ func (in *Inbox) obstacle() (since time.Time, err error) {
 	if len(in.state.gaps) == 0 {
 		return time.Time{}, nil
 	}
-	gap := &inbox.GapError{in.ref.Name, in.cfg.Topic, in.state.gaps[0]}
+	gap := &inbox.GapError{Inbox: in.ref.Name, Topic: in.cfg.Topic, Gap: in.state.gaps[0]}
 	return gap.Since, report.Mark(gap, report.Gap, fmt.Sprintf("topic %q", in.cfg.Topic))
 }
 
@@ -146,7 +146,7 @@ func (in *Inbox) setGaps(gaps []inbox.Gap) {
 		if hasPartition(before, g.Partition) {
 			continue
 		}
-		err := &inbox.GapError{in.ref.Name, in.cfg.Topic, g}
+		err := &inbox.GapError{Inbox: in.ref.Name, Topic: in.cfg.Topic, Gap: g}
 		in.state.log.Error("inbox has a gap", "partition", g.Partition, "error", err.Error())
 		in.cfg.Observer.ObserveFailure(eventstore.FailureObservation{
 			Consumer: in.ref.Name, Version: in.ref.Version, Topic: in.cfg.Topic, Kind: eventstore.Transient, Parked: true, Err: err,

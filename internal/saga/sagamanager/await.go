@@ -41,7 +41,7 @@ func AwaitEnd[S any](ctx context.Context, m *Manager, start flow.Started) (saga.
 	}
 	p, err := progressOf[S](read)
 	p.Stuck = p.Stuck || !end.Settled()
-	return saga.End[S]{p, end.Token}, err
+	return saga.End[S]{Progress: p, Token: end.Token}, err
 }
 
 // awaitOwnEnd is awaitEnd after the saga has reacted to the write. It fails if the saga has held the write's event,
