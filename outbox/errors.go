@@ -83,9 +83,13 @@ type LostError struct {
 // Error names the consumer, the lost positions and the remedy.
 func (e *LostError) Error() string {
 	if e.Applied.IsZero() {
-		return fmt.Sprintf("outbox: a consumer of group %q cannot read topic %q from the beginning, because cleanup removed its messages "+
+		who := "a consumer" // a rebuild reads the topic without a name
+		if e.Consumer != "" {
+			who = fmt.Sprintf("consumer %q", e.Consumer)
+		}
+		return fmt.Sprintf("outbox: %s of group %q cannot read topic %q from the beginning, because cleanup removed its messages "+
 			"up to position %s: let it read the log, or set StartAt: outbox.AtHead if it needs none of them",
-			e.Group, e.Topic, e.Cleaned)
+			who, e.Group, e.Topic, e.Cleaned)
 	}
 	return fmt.Sprintf("outbox: consumer %q of group %q has applied topic %q up to position %s, but cleanup removed the messages up to %s "+
 		"because the group was behind for longer than the retention: deploy a new version that starts at the head, "+

@@ -147,7 +147,7 @@ func (e *StaleError) Error() string {
 	}
 	hint := ""
 	if e.Idle {
-		hint = " (no process runs it: is runner.Run running, or App.Run with the Projections role? If so, `daybook status` has the cause)"
+		hint = " (no process runs it: is App.Run running with the Projections role? If so, `daybook status` has the cause)"
 	}
 	lag := fmt.Sprintf("is at position %s, at most %d events behind %s", e.Have, e.Behind, e.Want)
 	if e.Behind == 0 && e.Have == e.Want {

@@ -233,7 +233,7 @@ func TestInlineManualSwitch(t *testing.T) {
 	w := newInlineFixture(t, v1)
 	w.append("s0", added{1})
 	w.exec("DELETE FROM daybook.projection_versions")
-	if err := Install(t.Context(), w.pool, v2); err == nil || !strings.Contains(err.Error(), "keep its definition") {
+	if err := Install(t.Context(), w.pool, v2); err == nil || !strings.Contains(err.Error(), "keep passing its definition") {
 		t.Errorf("Install without the active version: got %v, want advice to keep its definition", err)
 	}
 	w.install(v1, v2)

@@ -142,7 +142,7 @@ func TestStaleErrorReportsLag(t *testing.T) {
 	if !errors.Is(e, context.DeadlineExceeded) || e.Projection != "stale" || e.Want != token.Marks()[0].Position || e.Have != (eventstore.Position{}) || e.Behind != e.Want.Ordinal() {
 		t.Errorf("got %+v, want a timeout with the token's position and no progress", e)
 	}
-	if !strings.Contains(e.Error(), "no process runs it: is Runner.Run running, or App.Run with the Projections role?") {
+	if !strings.Contains(e.Error(), "no process runs it: is App.Run running with the Projections role?") {
 		t.Errorf("%q does not report that no process runs the view", e)
 	}
 	w.exec("UPDATE daybook.segments SET owner = 'other', expires_at = clock_timestamp() + interval '1 hour'")
