@@ -13,6 +13,7 @@ import (
 // S is the state, whose zero value is the state of an aggregate without events. E is the event type, usually a sealed
 // interface.
 type Type[S, E any] struct {
+	//lint:ignore U1000 inner.Of reads it.
 	definitionPart
 	core   definition
 	evolve func(S, E) S

@@ -17,6 +17,7 @@ import (
 // Work is a unit of work: one attempt of [Transact]. It is not safe for concurrent use. It ends when the function
 // passed to Transact returns, and any later use fails with [ErrMisuse].
 type Work struct {
+	//lint:ignore U1000 inner.Of reads it.
 	internalsPart
 	ctx       context.Context // the context of the Transact call, which the Work never outlives
 	store     ability.Store

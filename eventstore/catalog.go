@@ -19,6 +19,7 @@ import (
 type Catalog struct {
 	index
 	tagIndex
+	//lint:ignore U1000 inner.Of reads it.
 	currentPart
 
 	stored   map[string]*registration // every readable name: current, former, split and retired

@@ -30,6 +30,7 @@ type WaiterConfig struct {
 //
 // A Waiter is safe for concurrent use if its Querier is.
 type Waiter struct {
+	//lint:ignore U1000 inner.Of reads it.
 	internalsPart
 	db       Querier
 	observer eventstore.Observer

@@ -45,6 +45,7 @@ type ImportLeftOut struct {
 	Streams []LeftOutStream // each stream once, in the order of the input
 	Events  int64           // the number of events that were left out
 
+	//lint:ignore U1000 inner.Of reads it.
 	leftOutPart
 }
 

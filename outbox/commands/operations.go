@@ -16,6 +16,7 @@ import (
 type Queue struct {
 	//lint:ignore U1000 package keydetail calls its promoted methods
 	repeatReader
+	//lint:ignore U1000 inner.Of reads it.
 	queuePart
 }
 

@@ -55,6 +55,7 @@ type Config struct {
 // Letters inspects and changes the dead letters of a store. App.DeadLetters returns it. It is safe for concurrent use,
 // also by several processes: a change commits only if the dead letter is still in the state that was read.
 type Letters struct {
+	//lint:ignore U1000 inner.Of reads it.
 	internalsPart
 	pool *pgxpool.Pool
 	cfg  Config

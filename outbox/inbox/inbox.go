@@ -31,7 +31,10 @@ func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 
 // Inbox reports on a consumer of a topic, which App.Inbox has registered. Any number of processes may run the same inbox.
 // Only the process that holds the lease subscribes, and the others stand by. An Inbox is safe for concurrent use.
-type Inbox struct{ workerPart }
+type Inbox struct {
+	//lint:ignore U1000 inner.Of reads it.
+	workerPart
+}
 
 type workerPart = inner.Part[worker]
 

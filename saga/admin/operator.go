@@ -47,6 +47,7 @@ type Operator struct {
 	// matches more, the action is refused. Zero means any number.
 	Expect int
 
+	//lint:ignore U1000 inner.Of reads it.
 	internalsPart
 }
 

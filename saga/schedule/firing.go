@@ -25,6 +25,7 @@ type Firing struct {
 	// Attempt is the number of this attempt, counted from 1 across all processes.
 	Attempt int
 
+	//lint:ignore U1000 inner.Of reads it.
 	attemptPart
 }
 

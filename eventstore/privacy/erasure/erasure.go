@@ -104,6 +104,7 @@ func (r Request) validate() error {
 
 // Erasures starts and tracks the erasures of one store. It is safe for concurrent use.
 type Erasures struct {
+	//lint:ignore U1000 inner.Of reads it.
 	internalsPart
 
 	pool    *pgxpool.Pool

@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // eventsWithIDs returns n events with caller-supplied IDs.
@@ -236,14 +235,12 @@ func testRepeatWindow(t *testing.T, open Open) {
 			_, err := store.Append(t.Context(), w)
 			return err
 		})
-		if locker, ok := store.(ability.Store); ok {
-			err := locker.WithStreamsLocked(t.Context(), nil, []eventstore.StreamID{w.Stream}, func(ctx context.Context, s eventstore.LockedStreams) error {
-				_, err := s.Append(ctx, w)
-				return err
-			})
-			if err != nil {
-				t.Errorf("retry with the stream locked: %v", err)
-			}
+		err := store.WithStreamsLocked(t.Context(), nil, []eventstore.StreamID{w.Stream}, func(ctx context.Context, s eventstore.LockedStreams) error {
+			_, err := s.Append(ctx, w)
+			return err
+		})
+		if err != nil {
+			t.Errorf("retry with the stream locked: %v", err)
 		}
 		wantLength(t, store, w.Stream, 2)
 	})
