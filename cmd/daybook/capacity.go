@@ -117,7 +117,7 @@ func toFloat(n *big.Rat) float64 {
 // drainSeconds returns the estimate of [retry.Drain] rounded up to seconds, or nil if the backlog never drains. Equal
 // rates stay equal as floats, because each is rounded only once.
 func drainSeconds(backlog int64, capacity, arrivals *big.Rat) (*int64, error) {
-	e := retry.Drain(max(backlog, 1), 1, toFloat(capacity), toFloat(arrivals)) // an overload is reported even without a backlog
+	e := retry.Drain(max(backlog, 1), toFloat(capacity), toFloat(arrivals)) // an overload is reported even without a backlog
 	switch {
 	case e.Never:
 		return nil, nil

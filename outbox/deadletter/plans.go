@@ -142,5 +142,5 @@ func (p Plan) eta(now time.Time, segments, owned int) string {
 	if perSecond == 0 {
 		return "not known yet"
 	}
-	return retry.Drain(int64(left), 1, perSecond, 0).String()
+	return retry.Drain(int64(left), perSecond, 0).String()
 }

@@ -179,7 +179,7 @@ func (r *Reading) Estimate(earlier Reading) {
 			if s.Lag.Age < keepingUp {
 				continue
 			}
-			e := retry.Drain(r.Log.distance(s.Checkpoint, r.Log.SafeHead), 1,
+			e := retry.Drain(r.Log.distance(s.Checkpoint, r.Log.SafeHead),
 				rate(earlier.Consumers[i].Segments[k].Checkpoint, s.Checkpoint), rate(earlier.Log.SafeHead, r.Log.SafeHead))
 			slowest = CatchUp{max(slowest.ETA, e.ETA), slowest.Never || e.Never}
 		}

@@ -91,10 +91,7 @@ func TestRetriesRespectBudget(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const keys, floor = 40, 1
-	budget, err := retry.NewBudget(retry.BudgetConfig{Share: 0.1, Floor: floor})
-	if err != nil {
-		t.Fatal(err)
-	}
+	budget := &retry.Budget{Share: 0.1, Floor: floor}
 	w, clock := newWorld(t), newManualClock()
 	bad := newValueSet("v")
 	w.failOn(bad)

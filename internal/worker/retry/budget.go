@@ -2,9 +2,6 @@ package retry
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
-	"math"
 	"sync"
 	"time"
 )
@@ -20,44 +17,21 @@ const (
 	maxCount = int64(1) << 40
 )
 
-// BudgetConfig configures a [Budget]. The zero value is valid.
-type BudgetConfig struct {
+// Budget limits a handler's retries to a share of its first attempts in a sliding window of 10 s, so that failing
+// messages cannot crowd out healthy ones. The workers of a handler share one Budget per process. Without tenants,
+// it uses constant memory. The zero value is ready to use.
+//
+// A clock that jumps back stalls the window for at most a second. A clock that jumps ahead empties it.
+type Budget struct {
 	// Share is the number of retries allowed per first attempt, over 10 s. It bounds the extra load of a handler that
 	// always fails. It may exceed 1. Default 0.2.
 	Share float64
 	// Floor is the number of retries per second that is always allowed, averaged over 10 s. It lets a consumer retry
 	// when no new messages arrive. Default 10.
 	Floor int
-}
 
-// WithDefaults returns c with defaults in its unset fields.
-func (c BudgetConfig) WithDefaults() BudgetConfig {
-	c.Share = cmp.Or(c.Share, defaultShare)
-	c.Floor = cmp.Or(c.Floor, defaultFloor)
-	return c
-}
-
-// Validate returns all errors in c, joined.
-func (c BudgetConfig) Validate() error {
-	var errs []error
-	if !(c.Share >= 0) || math.IsInf(c.Share, 0) {
-		errs = append(errs, fmt.Errorf("BudgetConfig.Share: %v: must be a number above 0, or 0 for %v", c.Share, defaultShare))
-	}
-	if c.Floor < 0 {
-		errs = append(errs, fmt.Errorf("BudgetConfig.Floor: %d: must be at least 1, or 0 for %d", c.Floor, defaultFloor))
-	}
-	return errors.Join(errs...)
-}
-
-// Budget limits a handler's retries to a share of its first attempts in a sliding window of 10 s, so that failing
-// messages cannot crowd out healthy ones. The workers of a handler share one Budget per process. Without tenants,
-// it uses constant memory. The zero value has the defaults of [BudgetConfig].
-//
-// A clock that jumps back stalls the window for at most a second. A clock that jumps ahead empties it.
-type Budget struct {
-	mu     sync.Mutex
-	config BudgetConfig
-	clock  monotonicClock
+	mu    sync.Mutex
+	clock monotonicClock
 	// first and retries are ring buffers whose current bucket is newest. Retries are summed over one extra bucket, so
 	// they cover at least 10 s and first attempts at most 10 s.
 	newest      int64
@@ -65,14 +39,6 @@ type Budget struct {
 	retries     [buckets + 1]int64
 	nextRetryAt time.Duration // the earliest time to assign to the next postponed retry
 	shares      tenantShares
-}
-
-// NewBudget validates config and returns a Budget.
-func NewBudget(config BudgetConfig) (*Budget, error) {
-	if err := config.Validate(); err != nil {
-		return nil, err
-	}
-	return &Budget{config: config}, nil
 }
 
 // RecordFirstAttempts counts n first attempts. An attempt that is repeated after an outage counts as a first attempt.
@@ -135,9 +101,8 @@ func (b *Budget) timeUntilRoom(t time.Duration, first, retries int64) time.Durat
 
 // allowed returns the number of retries allowed for a number of first attempts.
 func (b *Budget) allowed(first int64) int64 {
-	c := b.config.WithDefaults()
-	floor := min(int64(c.Floor), maxCount) * int64(window/time.Second)
-	return max(floor, int64(min(c.Share*float64(first), float64(maxCount*buckets))))
+	floor := min(int64(cmp.Or(b.Floor, defaultFloor)), maxCount) * int64(window/time.Second)
+	return max(floor, int64(min(cmp.Or(b.Share, defaultShare)*float64(first), float64(maxCount*buckets))))
 }
 
 // advance clears the buckets that have expired, and returns now as a monotonic time.

@@ -3,7 +3,6 @@ package retry_test
 import (
 	"math"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,15 +11,6 @@ import (
 )
 
 var start = time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
-
-func newBudget(t *testing.T, config retry.BudgetConfig) *retry.Budget {
-	t.Helper()
-	budget, err := retry.NewBudget(config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return budget
-}
 
 // countAllowed asks for a number of retries and returns how many the budget allows.
 func countAllowed(budget *retry.Budget, now time.Time, asked int) int {
@@ -54,26 +44,26 @@ func TestIdleBudgetAllowsFloor(t *testing.T) {
 func TestBudgetIsAShareOfFirstAttempts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		config      retry.BudgetConfig
+		budget      *retry.Budget
 		first, want int
 	}{
-		{retry.BudgetConfig{}, 0, 100},
-		{retry.BudgetConfig{}, 500, 100},
-		{retry.BudgetConfig{}, 505, 101},
-		{retry.BudgetConfig{}, 10_000, 2000},
-		{retry.BudgetConfig{}, -10_000, 100},
-		{retry.BudgetConfig{Share: 2}, 1000, 2000},
-		{retry.BudgetConfig{Share: 0.01, Floor: 1}, 2000, 20},
-		{retry.BudgetConfig{Share: 0.01, Floor: 1}, 0, 10},
-		{retry.BudgetConfig{Share: 1e300, Floor: math.MaxInt}, math.MaxInt, 5000},
+		{&retry.Budget{}, 0, 100},
+		{&retry.Budget{}, 500, 100},
+		{&retry.Budget{}, 505, 101},
+		{&retry.Budget{}, 10_000, 2000},
+		{&retry.Budget{}, -10_000, 100},
+		{&retry.Budget{Share: 2}, 1000, 2000},
+		{&retry.Budget{Share: 0.01, Floor: 1}, 2000, 20},
+		{&retry.Budget{Share: 0.01, Floor: 1}, 0, 10},
+		{&retry.Budget{Share: 1e300, Floor: math.MaxInt}, math.MaxInt, 5000},
 	} {
-		budget := newBudget(t, c.config)
+		budget := c.budget
 		budget.RecordFirstAttempts(start, c.first)
 		if got := countAllowed(budget, start, 5000); got != c.want {
-			t.Errorf("%+v, %d first attempts: %d retries, want %d", c.config, c.first, got, c.want)
+			t.Errorf("share %v, floor %d, %d first attempts: %d retries, want %d", budget.Share, budget.Floor, c.first, got, c.want)
 		}
 	}
-	budget := newBudget(t, retry.BudgetConfig{})
+	budget := new(retry.Budget)
 	budget.RecordFirstAttempts(start, 10_000)
 	if got := countAllowed(budget, start.Add(10*time.Second), 5000); got != 100 {
 		t.Errorf("after 10 s without work: %d retries, want the floor", got)
@@ -89,7 +79,7 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 	}
 	for seed := range uint64(8) {
 		random := rand.New(rand.NewPCG(seed, 2))
-		budget := newBudget(t, retry.BudgetConfig{})
+		budget := new(retry.Budget)
 		var window []event // the last 10 s; first and retries are its totals
 		first, retries := 0, 0
 		now, postponed, allowed := start, 0, 0
@@ -238,21 +228,5 @@ func TestBudgetSharedByWorkers(t *testing.T) {
 	}
 	if sum += countAllowed(&budget, start, 500); sum != 160 {
 		t.Errorf("%d retries, want a fifth of 800", sum)
-	}
-}
-
-func TestBudgetConfig(t *testing.T) {
-	t.Parallel()
-	if got, want := (retry.BudgetConfig{}).WithDefaults(), (retry.BudgetConfig{Share: 0.2, Floor: 10}); got != want {
-		t.Errorf("got %+v, want %+v", got, want)
-	}
-	want := "BudgetConfig.Share: -1: must be a number above 0, or 0 for 0.2\nBudgetConfig.Floor: -3: must be at least 1, or 0 for 10"
-	if budget, err := retry.NewBudget(retry.BudgetConfig{Share: -1, Floor: -3}); budget != nil || err == nil || err.Error() != want {
-		t.Errorf("got %v, %v, want errors for Share and Floor", budget, err)
-	}
-	for _, share := range []float64{math.NaN(), math.Inf(1)} {
-		if err := (retry.BudgetConfig{Share: share}).Validate(); err == nil || !strings.Contains(err.Error(), "BudgetConfig.Share") {
-			t.Errorf("Share %v: got %v, want an error for the field", share, err)
-		}
 	}
 }

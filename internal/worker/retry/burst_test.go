@@ -34,7 +34,7 @@ func simulateBurst(t *testing.T, workers int, arrive func(mean float64) int) bur
 	var waiting []time.Duration // arrival times
 	for at := time.Duration(0); at < 10*time.Minute; at += tick {
 		if at == surgeEnd {
-			b.estimate = retry.Drain(int64(len(waiting)), workers, 100, normalRate)
+			b.estimate = retry.Drain(int64(len(waiting)), float64(workers)*100, normalRate)
 		}
 		mean := normalRate
 		if at >= surgeStart && at < surgeEnd {
@@ -74,8 +74,8 @@ func TestDrainPredictsSteadyBurst(t *testing.T) {
 			t.Errorf("%d workers: %+v, want %v", c.workers, got.estimate, want)
 		}
 	}
-	if e := retry.Drain(11_000, 3, 100, normalRate); !e.Never || e.MissingWorkers != 1 {
-		t.Errorf("3 workers: got %+v, want never with one worker missing", e)
+	if e := retry.Drain(11_000, 3*100, normalRate); !e.Never {
+		t.Errorf("3 workers: got %+v, want never", e)
 	}
 }
 

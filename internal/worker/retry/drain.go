@@ -12,48 +12,25 @@ type Estimate struct {
 	ETA time.Duration
 	// Never means that messages arrive at least as fast as they are handled.
 	Never bool
-	// MissingWorkers is the minimum number of extra workers that would make the backlog shrink. It is 0 if the backlog
-	// already shrinks, or if no number of workers would be enough.
-	MissingWorkers int
 }
 
-// Drain estimates the time to clear a backlog as backlog ÷ (workers × perWorker − arrivals). perWorker is one worker's
-// throughput and arrivals is the total arrival rate, both in messages per second. A negative or NaN rate counts as 0.
-// An empty backlog always yields the zero Estimate.
-func Drain(backlog int64, workers int, perWorker, arrivals float64) Estimate {
+// Drain estimates the time to clear a backlog as backlog ÷ (handled − arrivals). handled is the throughput and arrivals
+// is the arrival rate, both in messages per second. A negative or NaN rate counts as 0. An empty backlog always yields
+// the zero Estimate.
+func Drain(backlog int64, handled, arrivals float64) Estimate {
 	if backlog <= 0 {
 		return Estimate{}
 	}
-	workers, perWorker, arrivals = max(workers, 0), nonNegative(perWorker), nonNegative(arrivals)
-	if net := float64(workers)*perWorker - arrivals; net > 0 {
+	if net := nonNegative(handled) - nonNegative(arrivals); net > 0 {
 		return Estimate{ETA: secondsToDuration(float64(backlog) / net)}
 	}
-	if perWorker == 0 || math.IsInf(arrivals, 0) {
-		return Estimate{Never: true}
-	}
-	enough := math.Floor(arrivals/perWorker) + 1
-	switch { // correct for floating-point rounding
-	case enough*perWorker <= arrivals:
-		enough++
-	case (enough-1)*perWorker > arrivals:
-		enough--
-	}
-	missing := enough - float64(workers)
-	if missing >= math.MaxInt32 {
-		return Estimate{Never: true, MissingWorkers: math.MaxInt32}
-	}
-	return Estimate{Never: true, MissingWorkers: max(int(missing), 1)}
+	return Estimate{Never: true}
 }
 
-// String formats the estimate, rounded up: "180 s", "25 min", "30 h", "4 d" or "never, 2 workers short".
+// String formats the estimate, rounded up: "180 s", "25 min", "30 h", "4 d" or "never".
 func (e Estimate) String() string {
-	switch {
-	case e.Never && e.MissingWorkers == 0:
-		return "never, no number of workers is enough"
-	case e.Never && e.MissingWorkers == 1:
-		return "never, 1 worker short"
-	case e.Never:
-		return fmt.Sprintf("never, %d workers short", e.MissingWorkers)
+	if e.Never {
+		return "never"
 	}
 	for _, unit := range [...]struct {
 		limit, size time.Duration

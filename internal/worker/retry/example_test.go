@@ -15,21 +15,15 @@ func ExamplePolicy() {
 	for failed := 1; !policy.Exhausted(failed); failed++ {
 		fmt.Println(failed, "failed: retry after", policy.Delay(failed, half))
 	}
-	fmt.Println("at most", policy.MaxTotalDelay(), "in total")
 	// Output:
 	// 1 failed: retry after 500ms
 	// 2 failed: retry after 1s
 	// 3 failed: retry after 2s
 	// 4 failed: retry after 4s
-	// at most 15s in total
 }
 
 func ExampleBudget() {
-	budget, err := retry.NewBudget(retry.BudgetConfig{Share: 0.2, Floor: 1})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
+	budget := retry.Budget{Share: 0.2, Floor: 1}
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	budget.RecordFirstAttempts(now, 60)
 	retries := 0
@@ -45,13 +39,13 @@ func ExampleBudget() {
 }
 
 func ExampleDrain() {
-	for _, workers := range []int{15, 12, 10} {
-		fmt.Println(workers, "workers:", retry.Drain(36_000, workers, 100, 1000))
+	for _, workers := range []float64{15, 12, 10} {
+		fmt.Println(workers, "workers:", retry.Drain(36_000, workers*100, 1000))
 	}
 	// Output:
 	// 15 workers: 72 s
 	// 12 workers: 180 s
-	// 10 workers: never, 1 worker short
+	// 10 workers: never
 }
 
 func ExampleChain() {

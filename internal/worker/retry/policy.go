@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"time"
 )
@@ -65,28 +64,6 @@ func (p Policy) Exhausted(failed int) bool { return failed >= p.WithDefaults().A
 // 1); nil means [math/rand/v2.Float64].
 func (p Policy) Delay(failed int, random func() float64) time.Duration {
 	return jitter(p.WithDefaults().maxDelay(failed), random)
-}
-
-// MaxTotalDelay returns the upper bound of the sum of a message's delays: 15 s by default. It saturates instead of
-// overflowing. A [Budget] can postpone retries beyond it.
-func (p Policy) MaxTotalDelay() time.Duration {
-	p = p.WithDefaults()
-	var sum time.Duration
-	for failed := 1; failed < p.Attempts; failed++ {
-		bound := p.maxDelay(failed)
-		pauses := time.Duration(1)
-		if bound == p.Cap || bound <= 0 { // all later bounds are the same
-			pauses = time.Duration(p.Attempts - failed)
-		}
-		if bound > 0 && pauses > (math.MaxInt64-sum)/bound {
-			return math.MaxInt64
-		}
-		sum += pauses * bound
-		if pauses > 1 {
-			break
-		}
-	}
-	return sum
 }
 
 // maxDelay returns the upper bound of one delay. p must have its defaults set.

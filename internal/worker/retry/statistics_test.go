@@ -158,7 +158,7 @@ func TestRetryStatisticsDetectDefects(t *testing.T) {
 		{"one attempt less", "succeed at attempt 5: 0.0000", false, func(w *worker) { w.policy.Attempts = 4 }},
 		{"nothing is permanent", "parked at the first attempt: 0.0000", true, nil},
 		{"too small a budget", "the budget postponed", false, func(w *worker) {
-			w.budget, _ = retry.NewBudget(retry.BudgetConfig{Floor: 3})
+			w.budget = &retry.Budget{Floor: 3}
 		}},
 		{"blocks during delays", "p50 ", false, func(w *worker) { w.blocking = true }},
 	} {
@@ -333,7 +333,7 @@ func TestOutageUsesNoAttempt(t *testing.T) {
 			}
 			return eventstore.Transient
 		}
-		w.budget, _ = retry.NewBudget(retry.BudgetConfig{Share: 2})
+		w.budget = &retry.Budget{Share: 2}
 		w.arrive(makeMessages(messages, messages, arrivalGap)...)
 		if err := w.run(start.Add(24 * time.Hour)); err != nil {
 			t.Fatal(err)

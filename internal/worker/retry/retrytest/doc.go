@@ -5,6 +5,6 @@
 // predict it regardless of order and restarts. A [Tally] collects the actual results.
 //
 // The workload needs about one retry for every two messages. Above roughly 20 messages a second, a default
-// [retry.Budget] postpones retries, and delays exceed [retry.Policy.MaxTotalDelay]. To measure delays, send fewer
+// [retry.Budget] postpones retries, and delays exceed the bounds of the [retry.Policy]. To measure delays, send fewer
 // messages or give the budget a share of 2.
 package retrytest

@@ -133,17 +133,13 @@ func (t *Tally) Check(policy retry.Policy, classified bool, slack time.Duration)
 	near("attempts per message", t.PerMessage(), healthy*mean+(1-healthy)*poison,
 		(6*math.Sqrt(n*healthy*(square-mean*mean))+3*float64(policy.Attempts))/n)
 
-	if longest := t.Longest(); longest > policy.MaxTotalDelay()+slack {
-		errs = append(errs, fmt.Errorf("longest extra delay: %v, want at most %v", longest, policy.MaxTotalDelay()+slack))
-	}
 	if before := t.delays(func(e result) bool { return e.extra < 0 }); len(before) > 0 {
 		errs = append(errs, fmt.Errorf("%d messages ended before they began", len(before)))
 	}
 	half, squares := 0.0, 0.0 // half the sum of the delay bounds before attempt k, and the sum of their squares
 	for k := 1; k <= policy.Attempts && k <= 63; k++ {
 		if k > 1 {
-			bound := (retry.Policy{Attempts: k, Base: policy.Base, Cap: policy.Cap}.MaxTotalDelay() -
-				retry.Policy{Attempts: k - 1, Base: policy.Base, Cap: policy.Cap}.MaxTotalDelay()).Seconds()
+			bound := policy.Delay(k-1, func() float64 { return 1 }).Seconds()
 			half, squares = half+bound/2, squares+bound*bound
 		}
 		delays := t.delays(func(e result) bool { return e.attempts == k && (e.delivered || k > 1) })
@@ -156,6 +152,9 @@ func (t *Tally) Check(policy retry.Policy, classified bool, slack time.Duration)
 		}
 		tolerance := 6*math.Sqrt(squares/12/float64(len(delays))) + slack.Seconds()/2
 		near(fmt.Sprintf("mean extra delay in seconds of messages that ended at attempt %d", k), sum/float64(len(delays)), half+slack.Seconds()/2, tolerance)
+	}
+	if longest, limit := t.Longest(), time.Duration(2*half*float64(time.Second))+slack; longest > limit {
+		errs = append(errs, fmt.Errorf("longest extra delay: %v, want at most %v", longest, limit))
 	}
 	return errors.Join(errs...)
 }
