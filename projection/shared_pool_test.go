@@ -64,30 +64,8 @@ func TestSharedPoolServesAnAwaitedProjection(t *testing.T) {
 					t.Errorf("%s applied %v, want one event", n.ConsumerRef(), got)
 				}
 			}
-			if size == 0 && calls.Load() != 9 {
-				t.Errorf("got %d handler calls, want 9", calls.Load())
-			}
 		})
 	}
-}
-
-func TestSharedPoolGrowsForSlowHandlers(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	view := counts("fast")
-	w := newFixture(t, view)
-	var running atomic.Int32
-	finish := make(chan struct{})
-	defer close(finish)
-	defs, _ := w.manyHandlers(12, func(context.Context) error {
-		running.Add(1)
-		<-finish
-		return nil
-	})
-	w.start(w.runner(Config{Timeout: time.Hour}, append(defs, view)...))
-	w.append("s", added{1})
-	livetest.Eventually(t, "all slow handlers run at once", func() bool { return running.Load() == 12 })
-	w.wait(w.append("s", added{2}), view)
 }
 
 func TestSharedPoolRenewsLeasesWhileFull(t *testing.T) {

@@ -3,7 +3,6 @@ package service
 import (
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,22 +12,16 @@ import (
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 )
 
-const (
-	// slowHandler is how long a handler keeps its slot in a pool that has overflow connections. After that, the next
-	// handler may start.
-	slowHandler = time.Second
-	// cancelTimeout limits the request that cancels an abandoned handler's statement.
-	cancelTimeout = 250 * time.Millisecond
-)
+// cancelTimeout limits the request that cancels an abandoned handler's statement.
+const cancelTimeout = 250 * time.Millisecond
 
 // Conn is a connection that can be taken away from an abandoned call.
 type Conn struct {
 	*pgx.Conn
-	pool     *Pool
-	pooled   *pgxpool.Conn
-	freeSlot func() // idempotent
-	done     func() // called once, when the connection is released or revoked
-	gone     atomic.Bool
+	pool   *Pool
+	pooled *pgxpool.Conn
+	done   func() // called once, when the connection is released or revoked
+	gone   atomic.Bool
 }
 
 // Acquire returns a connection for a transaction that runs user code. Callers are served in order. Within
@@ -42,36 +35,22 @@ func (p *Pool) Acquire(ctx context.Context) (*Conn, error) {
 		resume()
 		return nil, ctx.Err()
 	}
-	db, freeSlot := p.handlers, sync.OnceFunc(func() { <-p.slots })
-	if p.overflow == nil {
-		return p.acquire(ctx, db, freeSlot, freeSlot)
-	}
-	if int(p.inWork.Add(1)) > cap(p.slots) {
-		p.inWork.Add(-1)
-		db = p.overflow
-	}
-	slow := time.AfterFunc(slowHandler, freeSlot)
-	return p.acquire(ctx, db, freeSlot, func() {
-		if slow.Stop(); db == p.handlers {
-			p.inWork.Add(-1)
-		}
-		freeSlot()
-	})
+	return p.acquire(ctx, p.handlers, func() { <-p.slots })
 }
 
 // AcquireShort is [Pool.Acquire] for a short transaction without user code. It does not queue behind handlers.
 func (p *Pool) AcquireShort(ctx context.Context) (*Conn, error) {
-	return p.acquire(ctx, p.Work, func() {}, func() {})
+	return p.acquire(ctx, p.Work, func() {})
 }
 
-func (p *Pool) acquire(ctx context.Context, db *pgxpool.Pool, freeSlot, done func()) (*Conn, error) {
+func (p *Pool) acquire(ctx context.Context, db *pgxpool.Pool, done func()) (*Conn, error) {
 	defer PauseTimeout(ctx)()
 	pooled, err := db.Acquire(ctx)
 	if err != nil {
 		done()
 		return nil, err
 	}
-	c := &Conn{Conn: pooled.Conn(), pool: p, pooled: pooled, freeSlot: freeSlot, done: done}
+	c := &Conn{Conn: pooled.Conn(), pool: p, pooled: pooled, done: done}
 	watchOf(c.PgConn()).reset()
 	c.Attach(ctx)
 	return c, nil
@@ -129,10 +108,8 @@ func BeginWait(ctx context.Context) (end func()) {
 		return func() {}
 	}
 	c := call.conn.Load()
-	if c.pool.waiting.Add(1) >= c.pool.capacity {
+	if int(c.pool.waiting.Add(1)) >= cap(c.pool.slots) {
 		call.cancel(ErrYield)
-	} else if c.pool.overflow != nil {
-		c.freeSlot()
 	}
 	return func() { c.pool.waiting.Add(-1) }
 }

@@ -21,7 +21,7 @@ const MinConns = 3
 
 const (
 	// Sizes of the pool that components share when the application has set no limit.
-	defaultWork, defaultReserve, defaultOverflow = 8, 2, 64
+	defaultWork, defaultReserve = 8, 2
 
 	maxIdle      = 5 * time.Second
 	closeTimeout = 500 * time.Millisecond
@@ -53,9 +53,6 @@ type Pool struct {
 	user     *pgxpool.Pool
 	handlers *pgxpool.Pool // Work, except in a pool of MinConns connections
 	slots    chan struct{} // one per running handler
-	overflow *pgxpool.Pool // used while slow handlers fill Work; nil if the size is a hard limit
-	capacity int32         // the number of handlers that can hold a connection
-	inWork   atomic.Int32  // handlers with a connection of Work
 	waiting  atomic.Int32  // handlers that wait for another consumer
 	users    int           // guarded by sharedMu
 	reports  reporters
@@ -77,11 +74,11 @@ func openWithin(user *pgxpool.Pool, cfg *pgxpool.Config, maxConns int, sessionKe
 	if maxConns < MinConns {
 		return nil, fmt.Errorf("service: open pool: %d connections are too few: allow at least %d", maxConns, MinConns)
 	}
-	return open(user, cfg.Copy(), maxConns-2, 1, 0, sessionKey)
+	return open(user, cfg.Copy(), maxConns-2, 1, sessionKey)
 }
 
 // open takes no session lock if sessionKey is 0.
-func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int, sessionKey int64) (*Pool, error) {
+func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve int, sessionKey int64) (*Pool, error) {
 	pgsql.CloseIdle(cfg, maxIdle)
 	if cfg.ShouldPing == nil { // a broken idle connection costs one retry; a ping would cost a round trip per batch
 		cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
@@ -99,15 +96,15 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int, 
 	}
 	var err error
 	sized := func(cfg *pgxpool.Config, n int) (db *pgxpool.Pool) {
-		if cfg.MaxConns = int32(n); n > 0 && err == nil {
+		if cfg.MaxConns = int32(n); err == nil {
 			db, err = pgsql.NewPool(context.Background(), cfg)
 		}
 		return db
 	}
 	slots := max(work-1, 1) // handlers leave one connection for short statements
 	p := &Pool{
-		Work: sized(cfg, work), Leases: sized(leases, reserve), Background: sized(background, reserve), overflow: sized(cfg, overflow), Session: session,
-		Latency: latency, Watchdog: watchdog, user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
+		Work: sized(cfg, work), Leases: sized(leases, reserve), Background: sized(background, reserve), Session: session,
+		Latency: latency, Watchdog: watchdog, user: user, slots: make(chan struct{}, slots),
 	}
 	if p.handlers = p.Work; work == 1 { // handlers may need the only connection, so short statements use Background
 		p.Work = p.Background
@@ -146,7 +143,7 @@ func (p *Pool) Close() {
 	p.reports.stop(p.Latency)
 	go func() {
 		defer closed()
-		for _, db := range []*pgxpool.Pool{p.Leases, p.Background, p.overflow, p.handlers} {
+		for _, db := range []*pgxpool.Pool{p.Leases, p.Background, p.handlers} {
 			if db != nil {
 				db.Close()
 			}
@@ -176,7 +173,7 @@ func join(ctx context.Context, user *pgxpool.Pool) (p *Pool, leave func(), err e
 	sharedMu.Lock()
 	defer sharedMu.Unlock()
 	if p = shared[user]; p == nil {
-		if p, err = open(user, user.Config(), defaultWork, defaultReserve, defaultOverflow, 0); err != nil {
+		if p, err = open(user, user.Config(), defaultWork, defaultReserve, 0); err != nil {
 			return nil, nil, err
 		}
 		shared[user] = p

@@ -14,7 +14,7 @@ import (
 // goroutine.
 type Tasks struct {
 	Logger *slog.Logger
-	// Reporter receives the tasks that fail for a known cause. It may be nil.
+	// Reporter receives the tasks that fail for a known cause.
 	Reporter *report.Reporter
 
 	busy, failing sync.Map // by name; failing holds a *failingTask
