@@ -9,9 +9,6 @@ const (
 // RecordAttempt counts one attempt of a queued command or a job. The results count such work once, in the process of its
 // last attempt, so they do not show a process whose work the others repeat. For a fault, err describes it.
 func (r *Reporter) RecordAttempt(w Work, first bool, e Ending, err error) {
-	if r == nil {
-		return
-	}
 	w.Step = LaterAttempt
 	if first {
 		w.Step = FirstAttempt

@@ -60,14 +60,7 @@ type markedError struct {
 	object string
 }
 
-func (e markedError) Unwrap() error                 { return e.error }
-func (e markedError) FailureCause() (Cause, string) { return e.cause, e.object }
-
-// causer is an error that knows its cause.
-type causer interface {
-	error
-	FailureCause() (cause Cause, object string)
-}
+func (e markedError) Unwrap() error { return e.error }
 
 // These match the English messages of PostgreSQL, which has no field for the object. In other languages, the object
 // stays unknown.
@@ -76,11 +69,11 @@ var (
 	missingObject = regexp.MustCompile(`^((?:relation|column|schema) .+) does not exist$`)
 )
 
-// Classify returns the cause of err and its object. An error can state them with [Mark], or with a method
-// FailureCause() (Cause, string). If the cause is unknown, Classify returns fallback.
+// Classify returns the cause of err and its object. An error can state them with [Mark]. If the cause is unknown,
+// Classify returns fallback.
 func Classify(err error, fallback Cause) (cause Cause, object string) {
-	if known, ok := errors.AsType[causer](err); ok {
-		return known.FailureCause()
+	if known, ok := errors.AsType[markedError](err); ok {
+		return known.cause, known.object
 	}
 	if outage.Elsewhere(err) { // the worker's own database is in order
 		return fallback, ""

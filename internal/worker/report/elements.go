@@ -87,13 +87,8 @@ func (p *Process) setElements(elements []element) {
 // it and dispatches it.
 func (r *Reporter) collectResults() []Result {
 	all := append(r.tally.Results(), r.collectAttempts()...)
-	r.mu.Lock()
-	tallies := slices.Clone(r.tallies)
-	r.mu.Unlock()
-	for i, t := range tallies {
-		if slices.Index(tallies, t) == i {
-			all = append(all, t.Results()...)
-		}
+	for _, t := range r.storeTallies(false) {
+		all = append(all, t.Results()...)
 	}
 	rank := func(r Result) int {
 		switch {
@@ -119,14 +114,14 @@ func (r *Reporter) collectResults() []Result {
 // hasRecovered reports whether work that is a problem in the stored row is none any more.
 func (r *Reporter) hasRecovered() bool {
 	isProblem := func(r Result) bool { return !r.ofAttempts && r.Trouble != nil && r.Trouble.Significant() }
-	if !slices.ContainsFunc(r.storedResults, isProblem) {
+	if !slices.ContainsFunc(r.stored.results, isProblem) {
 		return false
 	}
 	troubled := map[Work]bool{}
 	for _, now := range r.collectResults() {
 		troubled[now.Work] = troubled[now.Work] || now.Trouble != nil
 	}
-	return slices.ContainsFunc(r.storedResults, func(stored Result) bool { return isProblem(stored) && !troubled[stored.Work] })
+	return slices.ContainsFunc(r.stored.results, func(stored Result) bool { return isProblem(stored) && !troubled[stored.Work] })
 }
 
 // sameResult reports whether a row that holds a need not be replaced to show b.

@@ -46,9 +46,7 @@ type trends struct {
 // ObserveBacklog notes the size of a backlog, so that the report lists it while it grows. One reading of the database
 // cannot tell that. The size 0 ends the backlog.
 func (r *Reporter) ObserveBacklog(b Backlog, size int64, now time.Time) {
-	if r != nil {
-		r.trends.observe(b, size, now)
-	}
+	r.trends.observe(b, size, now)
 }
 
 func (t *trends) observe(b Backlog, size int64, now time.Time) {

@@ -102,13 +102,9 @@ func (t *Tally) Verdicts() (all []Verdicts) {
 // collectVerdicts returns the verdicts of the row, the latest first. It includes closed stores, because the last report
 // of a process is the baseline for the next deployment.
 func (r *Reporter) collectVerdicts() (all []Verdicts) {
-	r.mu.Lock()
-	tallies := slices.Concat([]*Tally{&r.tally}, r.tallies, r.closedTallies)
-	r.mu.Unlock()
-	for i, t := range tallies {
-		if slices.Index(tallies, t) == i {
-			all = append(all, t.Verdicts()...)
-		}
+	all = r.tally.Verdicts()
+	for _, t := range r.storeTallies(true) {
+		all = append(all, t.Verdicts()...)
 	}
 	slices.SortFunc(all, func(a, b Verdicts) int { return cmp.Or(b.Latest.Compare(a.Latest), cmp.Compare(a.Type, b.Type)) })
 	return all[:min(len(all), maxResults)]
