@@ -2,12 +2,10 @@ package consumer
 
 import (
 	"cmp"
-	"log/slog"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/lease"
-	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -29,15 +27,8 @@ type Config struct {
 	// the same database. Default: none.
 	Home any
 
-	// See [lease.Config] for these fields. With StopConsumer, the consumer stops after Attempts. It also stops at a
-	// failure that would exceed MaxParked.
-	Lease, RetryBase, RetryCap     time.Duration
-	BatchSize, Attempts, MaxParked int
-	Budget                         *retry.Budget
-	Clock                          func() time.Time
-	Logger                         *slog.Logger
-	Observer                       eventstore.Observer
-	Probe                          func(point string)
+	// With StopConsumer, the consumer stops after Attempts. It also stops at a failure that would exceed MaxParked.
+	lease.Config
 
 	calls *abandonedHandlers // default: processAbandoned
 }
@@ -69,7 +60,7 @@ const (
 // Validate returns the joined errors of all invalid fields.
 func (c Config) Validate() error {
 	var f service.ConfigErrors
-	f.Add(c.leaseConfig().Validate())
+	f.Add(c.Config.Validate())
 	service.NonNegative(&f, "Config.Timeout", c.Timeout, DefaultTimeout)
 	f.Require(c.OnFailure <= BlockKey, "Config.OnFailure: %d: must be KeepWhole, Park or Stop", c.OnFailure)
 	return f.Err()
@@ -77,10 +68,3 @@ func (c Config) Validate() error {
 
 // LeaseOrDefault returns the lease duration that workers use.
 func (c Config) LeaseOrDefault() time.Duration { return cmp.Or(c.Lease, lease.DefaultDuration) }
-
-func (c Config) leaseConfig() lease.Config {
-	return lease.Config{
-		Lease: c.Lease, BatchSize: c.BatchSize, Attempts: c.Attempts, RetryBase: c.RetryBase, RetryCap: c.RetryCap,
-		MaxParked: c.MaxParked, Budget: c.Budget, Clock: c.Clock, Logger: c.Logger, Observer: c.Observer, Probe: c.Probe,
-	}
-}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
@@ -29,7 +30,7 @@ type signalBoard struct {
 type signal struct {
 	workers int
 	reached Reached
-	moved   chan struct{}
+	moved   backoff.Signal
 }
 
 // Reached is the progress of a worker in this process.
@@ -57,7 +58,7 @@ func ReachedBy(ref Ref, epoch uuid.UUID) (Reached, <-chan struct{}) {
 	signals.mu.Lock()
 	defer signals.mu.Unlock()
 	if s := signals.byKey[signalKey{ref, 0, epoch}]; s != nil {
-		return s.reached, s.moved
+		return s.reached, s.moved.After(s.moved.Generation())
 	}
 	return Reached{}, nil
 }
@@ -67,7 +68,7 @@ func (b *signalBoard) enter(key signalKey, reached Reached) {
 	defer b.mu.Unlock()
 	s := b.byKey[key]
 	if s == nil {
-		s = &signal{moved: make(chan struct{})}
+		s = new(signal)
 		b.byKey[key] = s
 	}
 	s.workers++ // briefly two, when one takes over from another
@@ -82,7 +83,7 @@ func (b *signalBoard) leave(key signalKey) {
 	if s.workers--; s.workers == 0 {
 		delete(b.byKey, key)
 	}
-	s.wake()
+	s.moved.Broadcast()
 }
 
 func (b *signalBoard) move(key signalKey, reached Reached) {
@@ -90,10 +91,5 @@ func (b *signalBoard) move(key signalKey, reached Reached) {
 	defer b.mu.Unlock()
 	s := b.byKey[key]
 	s.reached = reached
-	s.wake()
-}
-
-func (s *signal) wake() {
-	close(s.moved)
-	s.moved = make(chan struct{})
+	s.moved.Broadcast()
 }

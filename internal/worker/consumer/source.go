@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"context"
-	"sort"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -104,8 +103,7 @@ func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, 
 	page, err := s.Source.ReadPage(ctx, after, f, limit)
 	if page.Through.After(s.end) {
 		page.Through = s.end
-		n := sort.Search(len(page.Events), func(i int) bool { return page.Events[i].Position.After(s.end) })
-		page.Events = page.Events[:n]
+		page.Events = page.Events[:countThrough(page.Events, s.end.Ordinal())]
 	}
 	return page, err
 }

@@ -19,7 +19,7 @@ type Worker struct {
 	*lease.Worker
 	spec        Spec
 	source      Source
-	cfg         Config // without the defaults of lease.Config; those are in Term.Config
+	cfg         Config // may lack the defaults of lease.Config; those are in Term.Config
 	settingsSQL string // the first statement of each transaction
 
 	// These outlast a lease term. Only the worker's goroutine uses them.
@@ -29,25 +29,6 @@ type Worker struct {
 
 // New returns a worker that applies the events of source. It does nothing until it is run. cfg must be valid.
 func New(spec Spec, source Source, cfg Config) *Worker {
-	return newWorker(spec, source, cfg, cfg.leaseConfig())
-}
-
-// NewSegments returns a worker for each of a projection's spec.Segments. If there are several, the segments are
-// balanced between processes.
-func NewSegments(spec Spec, source Source, cfg Config) []*Worker {
-	shared := cfg.leaseConfig().WithDefaults()
-	workers := make([]*Worker, spec.Segments)
-	for i := range workers {
-		spec.Segment = registry.FirstSegment(spec.Segments) + i
-		workers[i] = newWorker(spec, source, cfg, shared)
-	}
-	if len(workers) > 1 {
-		lease.Balance(leaseWorkers(workers)...)
-	}
-	return workers
-}
-
-func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worker {
 	cfg.calls = cmp.Or(cfg.calls, processAbandoned)
 	w := &Worker{spec: spec, source: source, cfg: cfg, settingsSQL: settingsSQL(spec, cfg)}
 	if spec.ByTenant {
@@ -59,8 +40,23 @@ func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worke
 		StandbyReason: spec.StandbyReason, LazyStandbyReason: spec.LazyStandbyReason, StopWithSiblings: true,
 		SplitsBacklogs: spec.Segments > 1 && (spec.SeparatesTenants != nil || spec.HasTenants),
 		Run:            w.runTerm, Hung: w.describeHung, Obstacle: spec.Obstacle, Source: reported, Settles: true,
-	}, shared)
+	}, cfg.Config)
 	return w
+}
+
+// NewSegments returns a worker for each of a projection's spec.Segments. If there are several, the segments are
+// balanced between processes.
+func NewSegments(spec Spec, source Source, cfg Config) []*Worker {
+	cfg.Config = cfg.WithDefaults() // one retry budget and log limit for all segments
+	workers := make([]*Worker, spec.Segments)
+	for i := range workers {
+		spec.Segment = registry.FirstSegment(spec.Segments) + i
+		workers[i] = New(spec, source, cfg)
+	}
+	if len(workers) > 1 {
+		lease.Balance(leaseWorkers(workers)...)
+	}
+	return workers
 }
 
 // Run runs workers until ctx ends; see [lease.Run]. The error is nil or a [*ShutdownError], which also reports handlers
@@ -190,7 +186,7 @@ func (t *term) follower(from Progress) Follower {
 func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Feed, error) {
 	if stream, ok := t.w.source.(Stream); ok && !t.w.spec.readsLog() {
 		follower := t.follower(from)
-		if applier := t.w.spec.Applier; applier != nil && applier.Relaxed() {
+		if t.w.spec.Applier.Relaxed() {
 			follower.Pace = t.Pace
 		}
 		feed, err := stream.Follow(ctx, follower)

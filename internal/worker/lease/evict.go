@@ -23,8 +23,7 @@ func (t *Term) Evict() {
 	l := t.lease
 	ctx, cancel := t.Pool.Latency.WithTimeout(t.Held, l.Duration)
 	defer cancel()
-	shared, _ := t.Pool.Shared.LoadOrStore(sourcesKey{}, new(diagnostic.Sources))
-	sources := shared.(*diagnostic.Sources)
+	sources := Shared[diagnostic.Sources](t.Pool, sourcesKey{})
 	var evicted int64
 	err := sources.Try(ctx, t.Pool.Work, func() error {
 		sql := pgsql.Expand(sources.Adapt(evictSQL), l.Store)

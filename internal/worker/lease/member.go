@@ -30,7 +30,7 @@ type Member struct {
 	err        error     // the error of the last refresh
 	stopped    bool      // a worker has stopped, so this process has left
 	stopReason string
-	changed    chan struct{} // closed and replaced at each change
+	changed    backoff.Signal
 	unowned    []Unowned
 
 	withdrawReason string // set while the member leaves its segments to newer code
@@ -47,7 +47,7 @@ type Unowned struct {
 // Balance makes workers share their segments with other processes. There must be one worker for each segment of a
 // consumer, all with the same configuration. Call it before [Run].
 func Balance(workers ...*Worker) *Member {
-	m := &Member{ref: workers[0].spec.Ref, cfg: workers[0].cfg, changed: make(chan struct{})}
+	m := &Member{ref: workers[0].spec.Ref, cfg: workers[0].cfg}
 	for _, w := range workers {
 		w.member, w.name, w.log = m, workers[0].name, w.log.With("segment", w.spec.Segment)
 	}
@@ -99,7 +99,7 @@ func (m *Member) assigned(segment int) (mine bool, changed <-chan struct{}, prob
 	case current:
 		mine = ownerOf(segment, m.names) == m.name
 	}
-	return mine, m.changed, problem
+	return mine, m.changed.After(m.changed.Generation()), problem
 }
 
 // reassigned reports whether this process must give up a segment. A failed refresh does not reassign it.
@@ -107,7 +107,7 @@ func (m *Member) reassigned(segment int) (moved bool, changed <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	owner := ownerOf(segment, m.names)
-	return m.stopped || owner != "" && owner != m.name, m.changed
+	return m.stopped || owner != "" && owner != m.name, m.changed.After(m.changed.Generation())
 }
 
 // awaitAssignment waits until the worker may try to acquire its lease. It reports false if ctx ends first.
@@ -155,7 +155,7 @@ func (w *Worker) leaveMember() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.stopped, m.stopReason = true, w.Status().Reason
-		m.notify()
+		m.changed.Broadcast()
 	}
 }
 
@@ -167,12 +167,6 @@ func (w *Worker) siblingStopReason() string {
 	w.member.mu.Lock()
 	defer w.member.mu.Unlock()
 	return w.member.stopReason
-}
-
-// notify wakes all waiters. The caller holds mu.
-func (m *Member) notify() {
-	close(m.changed)
-	m.changed = make(chan struct{})
 }
 
 // run sends heartbeats until ctx ends or a worker stops. It then deletes the member's row without waiting for the
@@ -199,21 +193,12 @@ func (m *Member) run(ctx context.Context, pool *service.Pool) {
 
 // sleep waits for d. It returns true as soon as a worker has stopped.
 func (m *Member) sleep(ctx context.Context, d time.Duration) (stopped bool) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	for {
+	for until := time.Now().Add(d); ; {
 		m.mu.Lock()
-		stopped, changed := m.stopped, m.changed
+		stopped, changed := m.stopped, m.changed.After(m.changed.Generation())
 		m.mu.Unlock()
-		if stopped {
-			return true
-		}
-		select {
-		case <-ctx.Done():
-			return false
-		case <-timer.C:
-			return false
-		case <-changed:
+		if stopped || !backoff.SleepOrWake(ctx, time.Until(until), changed) || !time.Now().Before(until) {
+			return stopped
 		}
 	}
 }
@@ -243,7 +228,7 @@ func (m *Member) refresh(ctx context.Context, pool *service.Pool, heartbeat bool
 	if err != nil {
 		m.err = fmt.Errorf("consumer: list the processes that run %s: %w", m.ref, err)
 		if !failedBefore || stale {
-			m.notify()
+			m.changed.Broadcast()
 		}
 		return m.err
 	}
@@ -251,7 +236,7 @@ func (m *Member) refresh(ctx context.Context, pool *service.Pool, heartbeat bool
 	m.setUnowned(unowned, readAt)
 	if failedBefore || stale || !slices.Equal(m.names, names) {
 		m.names = names
-		m.notify()
+		m.changed.Broadcast()
 	}
 	return nil
 }

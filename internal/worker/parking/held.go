@@ -77,10 +77,7 @@ func (w *heldRows) add(h Held) {
 	var id pgtype.UUID
 	stream := ""
 	if h.Present {
-		id = pgtype.UUID{Bytes: e.ID, Valid: true}
-		if e.Stream != (eventstore.StreamID{}) {
-			stream = e.Stream.String()
-		}
+		id, stream = pgtype.UUID{Bytes: e.ID, Valid: true}, streamOf(&e)
 	}
 	w.topics, w.keys = append(w.topics, h.Topic), append(w.keys, h.PartitionKey)
 	w.positions, w.previous = append(w.positions, e.Position.Ordinal()), append(w.previous, h.Previous.Ordinal())
