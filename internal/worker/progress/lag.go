@@ -1,12 +1,7 @@
 package progress
 
 import (
-	"context"
-	"time"
-
-	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
-	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -70,13 +65,4 @@ SELECT coalesce(min(x.recorded_at) FILTER (WHERE x.topic = ` + topicSQL + `),
                 CASE WHEN count(*) = 1000 AND EXISTS (SELECT FROM {schema}.outbox_tails t
                       WHERE t.consumer = 'outbox-relay' AND t.topic = ` + topicSQL + ` AND t.position > g.floor) THEN max(x.recorded_at) END)
   FROM (SELECT * FROM ` + eventlog.MessagesSQL("o.recorded_at, o.topic, o.first_position", "g.floor", upTo) + ` m ORDER BY m.first_position LIMIT 1000) x)`
-}
-
-// OutboxAge returns the age of the oldest message in the outbox, or 0. It is the lag of a relay that has never run.
-func OutboxAge(ctx context.Context, db pgsql.DB, schema string, partitions int) (time.Duration, error) {
-	var c Consumer
-	var oldest time.Time
-	err := db.QueryRow(ctx, pgsql.Expand(`SELECT statement_timestamp(), `+oldestUnsentSQL("")+`
-  FROM (VALUES (0::bigint, 0, $1::int)) g(floor, first_partition, last_partition)`, schema), partitions-1).Scan(bulk.Into(&c.At, &oldest)...)
-	return c.Age(oldest), err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -26,14 +27,9 @@ type Query struct {
 	UpTo int64
 }
 
-// Querier is a pool, a connection or a transaction.
-type Querier interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-}
-
 // Read returns the selected consumers from one snapshot, ordered by name and version. Its statement is planned with its
 // arguments, so that it skips old table partitions.
-func Read(ctx context.Context, db Querier, q Query) ([]Consumer, error) {
+func Read(ctx context.Context, db demand.Querier, q Query) ([]Consumer, error) {
 	sql, args := q.Statement()
 	rows, err := db.Query(ctx, sql, append([]any{pgx.QueryExecModeExec}, args...)...)
 	if err != nil {

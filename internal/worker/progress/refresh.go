@@ -28,7 +28,7 @@ const (
 //
 // Refresh waits only for workers that have committed recently, and for at most a quarter of the time that ctx has left.
 // It takes one statement if none is behind. It ignores failures, which the caller's reading meets too.
-func Refresh(ctx context.Context, db Querier, schema string, names ...string) bool {
+func Refresh(ctx context.Context, db demand.Querier, schema string, names ...string) bool {
 	first := readResting(ctx, db, schema, names, 0)
 	if len(first.checkpoints) == 0 {
 		return false
@@ -90,7 +90,7 @@ func (r resting) patience(ctx context.Context) time.Duration {
 }
 
 // readResting finds the segments before end, or before the end of the log if that is 0. It finds none after a failure.
-func readResting(ctx context.Context, db Querier, schema string, names []string, end int64) resting {
+func readResting(ctx context.Context, db demand.Querier, schema string, names []string, end int64) resting {
 	rows, err := db.Query(ctx, pgsql.Expand(restingSQL, schema), pgsql.NotNull(names), longestRest.Seconds(), end)
 	if err != nil {
 		return resting{}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -27,7 +28,7 @@ type TenantBacklog struct {
 
 // TenantBacklogs returns the backlogs of the tenants that are behind in a saga or an active projection, oldest first. An
 // empty tenant means all. The cost does not depend on the size of the backlogs.
-func TenantBacklogs(ctx context.Context, db Querier, schema, tenant string) ([]TenantBacklog, error) {
+func TenantBacklogs(ctx context.Context, db demand.Querier, schema, tenant string) ([]TenantBacklog, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(tenantBacklogsSQL, schema), tenant) // Collect returns the error
 	all, err := bulk.Collect(rows, func(b *TenantBacklog) []any {
 		return []any{&b.Tenant, &b.Consumer.Name, &b.Consumer.Version, &b.Kind, &b.Events, &b.Age, &b.BlockedKeys}
