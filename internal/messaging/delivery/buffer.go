@@ -33,16 +33,9 @@ type buffer[T any] struct {
 	bytes   int // total size of the entries
 }
 
-// newBuffer returns a buffer for capacity entries. The minimum capacity is 1.
-func newBuffer[T any](capacity int) *buffer[T] {
-	return &buffer[T]{ring: make([]T, max(capacity, 1)), room: make(chan struct{}, 1), done: make(chan struct{}), size: func(*T) int { return 0 }}
-}
-
-// newItemBuffer returns a buffer of messages that also limits their total size.
-func newItemBuffer(capacity int) *buffer[item] {
-	b := newBuffer[item](capacity)
-	b.size = func(it *item) int { return pagesize.Of(&it.RecordedEvent) }
-	return b
+// newBuffer returns a buffer for capacity entries, whose bytes size returns. The minimum capacity is 1.
+func newBuffer[T any](capacity int, size func(*T) int) *buffer[T] {
+	return &buffer[T]{ring: make([]T, max(capacity, 1)), room: make(chan struct{}, 1), done: make(chan struct{}), size: size}
 }
 
 func (b *buffer[T]) at(n uint64) *T { return &b.ring[n%uint64(len(b.ring))] }

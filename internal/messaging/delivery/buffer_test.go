@@ -28,7 +28,7 @@ func TestBufferCapacity(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			b := newBuffer[int](c.capacity)
+			b := newBuffer(c.capacity, noSize[int])
 			r := b.reader()
 			batch := make([]int, 20)
 			sent, peak, done := 0, 0, 0
@@ -61,7 +61,7 @@ func TestBufferCapacity(t *testing.T) {
 func TestBufferBlocksWriterWhenFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBuffer[int](2)
+		b := newBuffer(2, noSize[int])
 		r := b.reader()
 		put := make(chan error)
 		go func() {
@@ -98,7 +98,7 @@ func TestBufferBlocksWriterWhenFull(t *testing.T) {
 // A stalled reader never delays a fast one, and the fast reader still receives batches.
 func TestBufferOverrunsTheSlowReader(t *testing.T) {
 	t.Parallel()
-	b := newBuffer[int](8)
+	b := newBuffer(8, noSize[int])
 	fast, slow := b.reader(), b.reader()
 	batch := make([]int, 8)
 	if !b.tryPut(0) {
@@ -140,7 +140,7 @@ func TestBufferOverrunsTheSlowReader(t *testing.T) {
 
 func TestBufferReadersOpenAndClose(t *testing.T) {
 	t.Parallel()
-	b := newBuffer[int](4)
+	b := newBuffer(4, noSize[int])
 	for i := range 10 { // without readers, the oldest entries are evicted
 		if !b.tryPut(i) {
 			t.Fatal("a buffer without readers was full")
@@ -184,7 +184,7 @@ func TestBufferWakesBlockedWriter(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				b := newBuffer[int](1)
+				b := newBuffer(1, noSize[int])
 				slow := b.reader()
 				b.tryPut(1)
 				put := make(chan error, 1)
@@ -202,7 +202,7 @@ func TestBufferWakesBlockedWriter(t *testing.T) {
 func TestBufferClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBuffer[int](2)
+		b := newBuffer(2, noSize[int])
 		r, idle := b.reader(), b.reader()
 		b.tryPut(7)
 		idle.take(make([]int, 1))
@@ -226,7 +226,7 @@ func TestBufferClose(t *testing.T) {
 		if _, _, err := r.next(t.Context(), batch); !errors.Is(err, errBufferClosed) {
 			t.Errorf("read at the end: got %v, want errBufferClosed", err)
 		}
-		r = newBuffer[int](2).reader()
+		r = newBuffer(2, noSize[int]).reader()
 		r.close()
 		if _, _, err := r.next(t.Context(), batch); !errors.Is(err, errBufferClosed) {
 			t.Errorf("closed reader: got %v, want errBufferClosed", err)
@@ -237,7 +237,7 @@ func TestBufferClose(t *testing.T) {
 func TestBufferNextEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBuffer[int](1)
+		b := newBuffer(1, noSize[int])
 		r := b.reader()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -254,7 +254,7 @@ func TestBufferNextEndsWithItsContext(t *testing.T) {
 // Only unread entries stay in memory.
 func TestBufferRetainsNothing(t *testing.T) {
 	t.Parallel()
-	b := newBuffer[*int](64)
+	b := newBuffer(64, noSize[*int])
 	r := b.reader()
 	batch := make([]*int, 50)
 	most, all := 0, testscale.N(1_000_000)
@@ -285,7 +285,7 @@ func TestBufferProperty(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		capacity := rapid.IntRange(1, 9).Draw(t, "credit")
-		b := newBuffer[int](capacity)
+		b := newBuffer(capacity, noSize[int])
 		type trackedReader struct {
 			*reader[int]
 			next int
@@ -349,7 +349,7 @@ func TestBufferConcurrent(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	b := newBuffer[int](16)
+	b := newBuffer(16, noSize[int])
 	var receivers, readers sync.WaitGroup
 	const each = 20_000
 	keeper := b.reader() // stays attached until the buffer is closed
@@ -414,3 +414,5 @@ func (r *reader[T]) take(batch []T) (n int, overrun bool) {
 	n, overrun, _ = r.poll(batch)
 	return n, overrun
 }
+
+func noSize[T any](*T) int { return 0 }

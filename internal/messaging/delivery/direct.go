@@ -26,9 +26,8 @@ type Direct struct {
 }
 
 var (
-	_ consumer.NamedSource   = (*Direct)(nil)
-	_ consumer.Beginner      = (*Direct)(nil)
-	_ consumer.CatchUpSource = (*Direct)(nil)
+	_ consumer.NamedSource = (*Direct)(nil)
+	_ consumer.Beginner    = (*Direct)(nil)
 )
 
 // NewDirect returns a Direct for cfg.Topic. It validates cfg and reports all problems together, without accessing the
@@ -49,9 +48,6 @@ func (d *Direct) StartsAt() outbox.Start { return d.sub.StartsAt() }
 
 // Schema returns the PostgreSQL schema of the store.
 func (d *Direct) Schema() string { return d.sub.Schema() }
-
-// CatchesUpFrom returns [SubscriptionConfig.CatchUp].
-func (d *Direct) CatchesUpFrom() consumer.Source { return d.sub.CatchesUpFrom() }
 
 // ReadPage reads a page of the topic. See [Subscription.ReadPage].
 func (d *Direct) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {

@@ -217,7 +217,7 @@ func (f *feed) pollStore(ctx context.Context) error {
 func (f *feed) checkEnd(ctx context.Context) error {
 	// A failover may have lost commits that were already published. So drop the broker's messages from before the
 	// failover, and read the surviving ones from the outbox.
-	start := timelineStart(f.sub.rows)
+	start := f.sub.rows.TimelineStart()
 	f.pending = slices.DeleteFunc(f.pending, func(it item) bool { return it.err == nil && !it.wakeUp && !it.Position.After(start) })
 	beyond := func(it item) bool { return it.err == nil && it.Position.After(f.logEnd) }
 	if f.logEnd = f.sub.rows.Highest(); !slices.ContainsFunc(f.pending, beyond) {
@@ -330,7 +330,7 @@ func (f *feed) fillGap(ctx context.Context) (consumer.Batch, error) {
 	}
 	f.read[missing.partition], f.marks.active[missing.partition] = page.Through, true
 	if !page.Through.Before(missing.upTo) {
-		if missing.found != missing.upTo && missing.upTo.After(timelineStart(f.sub.rows)) {
+		if missing.found != missing.upTo && missing.upTo.After(f.sub.rows.TimelineStart()) {
 			return consumer.Batch{}, consumer.Stop(fmt.Errorf("outbox: %s: the message at position %s of partition %d of topic %q was published, "+
 				"but is missing from the outbox: find out which rows were removed by hand, then rebuild the consumer",
 				f.follower.Ref, missing.upTo, missing.partition, f.sub.cfg.Topic))

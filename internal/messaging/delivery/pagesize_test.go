@@ -20,7 +20,7 @@ func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
 	t.Parallel()
 	var half item
 	half.Data = make([]byte, pagesize.Bytes/2)
-	b := newItemBuffer(1000)
+	b := newBuffer(1000, (*item).size)
 	fast, slow := b.reader(), b.reader()
 	for b.tryPut(half) {
 	}

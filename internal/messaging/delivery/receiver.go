@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/messaging/subscribe"
+	"github.com/daybook-go/daybook/internal/store/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -32,6 +33,8 @@ type item struct {
 	wakeUp bool // the relay's progress has changed; there is no message
 }
 
+func (r *item) size() int { return pagesize.Of(&r.RecordedEvent) }
+
 // receiver moves messages from the broker into the buffer while a subscription has consumers.
 type receiver struct {
 	sub        *Subscription
@@ -49,9 +52,9 @@ func (s *Subscription) attach(pace *demand.Pace) *reader[item] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.followers) == 0 {
-		r := &receiver{sub: s, buffer: newItemBuffer(s.cfg.Buffer)}
+		r := &receiver{sub: s, buffer: newBuffer(s.cfg.Buffer, (*item).size)}
 		tasks := []func(context.Context){r.run}
-		if len(s.pools) > 0 {
+		if s.pool != nil {
 			tasks = append(tasks, r.watchRelay)
 		}
 		s.receiver = r

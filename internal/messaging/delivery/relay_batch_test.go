@@ -25,7 +25,7 @@ func (callBroker) Close() error { return nil }
 // interleavedQueue returns one queue with the positions 1 to 200, which alternate between two partitions and are on two
 // topics each.
 func interleavedQueue(b callBroker) *queueSet {
-	s := newQueueSet(1, newEncoder(testEpoch, "daybook"), b)
+	s := newQueueSet(1, newEncoder(testEpoch, "daybook"), b, silentWatchdog())
 	s.allowBatches(500, func(string) int { return 500 })
 	for i := range int64(200) {
 		for _, topic := range []string{"a", "b"} {

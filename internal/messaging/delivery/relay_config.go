@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"cmp"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -17,10 +16,8 @@ import (
 const (
 	defaultLanes      = 8
 	maxLanes          = 1024
-	defaultBatchSize  = 500
 	defaultRetention  = 7 * 24 * time.Hour
 	defaultCleanEvery = time.Minute
-	defaultMaxParked  = 10_000
 
 	// idleCommitFactor multiplies the commit interval of a segment that has published nothing since its last commit.
 	// Such a segment can commit less often, because a crash would not make it publish any message twice. So does a
@@ -73,9 +70,6 @@ func (c Config) validate(f *service.ConfigErrors) {
 		err := protocol.ValidateRoutes([]eventstore.Route{{Topic: topic}})
 		f.Require(err == nil, "Config.HeadTopics: %w", err)
 	}
-	for _, pattern := range c.LocalTopics {
-		f.Require(pattern != "" && strings.Count(pattern, "*") <= 1, "Config.LocalTopics: %q: use a topic name with at most one *", pattern)
-	}
 	service.NonNegative(f, "Config.HeadEvery", c.HeadEvery, busyRoundEvery)
 	service.NonNegative(f, "Config.Retention", c.Retention, defaultRetention)
 	service.NonNegative(f, "Config.CleanEvery", c.CleanEvery, defaultCleanEvery)
@@ -83,22 +77,13 @@ func (c Config) validate(f *service.ConfigErrors) {
 
 func (c Config) withDefaults() Config {
 	c.HeadTopics = slices.Clone(c.HeadTopics)
-	c.LocalTopics = slices.Clone(c.LocalTopics)
-	c.BatchSize = cmp.Or(c.BatchSize, defaultBatchSize)
-	c.Lanes = cmp.Or(c.Lanes, defaultLanes)
-	c.MaxParked = cmp.Or(c.MaxParked, defaultMaxParked)
 	c.Retention = cmp.Or(c.Retention, defaultRetention)
 	c.CleanEvery = cmp.Or(c.CleanEvery, defaultCleanEvery)
 	c.commitEvery = cmp.Or(c.commitEvery, defaultCommitEvery)
 	c.tick = cmp.Or(c.tick, defaultTick)
-	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.slowCallLimit = cmp.Or(c.slowCallLimit, defaultSlowCall)
-	if c.Observer == nil {
-		c.Observer = eventstore.NopObserver{}
-	}
-	if c.probe == nil {
-		c.probe = func(string) {}
-	}
+	l := c.leaseConfig().WithDefaults()
+	c.BatchSize, c.MaxParked, c.Logger, c.Observer, c.probe = l.BatchSize, l.MaxParked, l.Logger, l.Observer, l.Probe
 	return c
 }
 

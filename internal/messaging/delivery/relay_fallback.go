@@ -17,7 +17,7 @@ type batchFailure struct {
 }
 
 // fallbackLog logs when the batches of a topic keep failing although single messages succeed, and when that ends. The
-// relay then makes progress, so nothing else shows why it is slow. It is safe for concurrent use, and may be nil.
+// relay then makes progress, so nothing else shows why it is slow. It is safe for concurrent use.
 type fallbackLog struct {
 	log    *slog.Logger
 	mu     sync.Mutex
@@ -26,9 +26,6 @@ type fallbackLog struct {
 
 // sentAlone notes that the broker has accepted a single message right after a failed batch.
 func (f *fallbackLog) sentAlone(failed batchFailure) {
-	if f == nil {
-		return
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.inARow[failed.topic]++; f.inARow[failed.topic] == loggedFallbacks {
@@ -38,9 +35,6 @@ func (f *fallbackLog) sentAlone(failed batchFailure) {
 
 // sentBatch notes that the broker has accepted a batch.
 func (f *fallbackLog) sentBatch(topic string) {
-	if f == nil {
-		return
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.inARow[topic] >= loggedFallbacks {

@@ -139,7 +139,7 @@ func (s *segment) clearOutage() (was *outbox.PublishError, since time.Time) {
 }
 
 // watchdog detects a call of Publish that does not return. It cannot interrupt the call, so it only logs when the call
-// becomes slow and when it ends. begin and end may be called on a nil watchdog.
+// becomes slow and when it ends.
 type watchdog struct {
 	limit   time.Duration // how long one call of Publish may take
 	timeout time.Duration // after which the publisher gives up; 0 if unknown
@@ -150,14 +150,6 @@ type watchdog struct {
 	timer   *time.Timer // nil before the first round
 	inRound bool
 	logged  publishCall // the slow call that was logged in this round
-}
-
-// watchQueues attaches the segment's watchdog to the queues of a new lease term.
-func (s *segment) watchQueues(queues *queueSet) {
-	w := s.watchdog
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.queues, queues.watchdog = queues, w
 }
 
 // slowCallLimit returns the longest-running call and reports whether it has exceeded the limit.
@@ -173,9 +165,6 @@ func (w *watchdog) slowCall() (publishCall, bool) {
 
 // begin starts the watchdog's timer before the queues are published. end stops it afterwards.
 func (w *watchdog) begin() {
-	if w == nil {
-		return
-	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.inRound = true
@@ -187,9 +176,6 @@ func (w *watchdog) begin() {
 }
 
 func (w *watchdog) end() {
-	if w == nil {
-		return
-	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.inRound = false

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"errors"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -97,7 +98,7 @@ func TestPublishErrorNamesItsSubject(t *testing.T) {
 		{job{message: &m, as: asSkip}, "head or skip marker"},
 		{job{message: &m, as: asDiscarded}, "head or skip marker"},
 	} {
-		queues := newQueueSet(1, newEncoder(testEpoch, "daybook"), broker)
+		queues := newQueueSet(1, newEncoder(testEpoch, "daybook"), broker, silentWatchdog())
 		c.job.topic, c.job.position = m.Topic, m.Position
 		queues.add(c.job)
 		_, _, err := queues.publishRound(t.Context())
@@ -105,4 +106,8 @@ func TestPublishErrorNamesItsSubject(t *testing.T) {
 			t.Errorf("got %v, want prefix %q", err, want)
 		}
 	}
+}
+
+func silentWatchdog() *watchdog {
+	return &watchdog{limit: defaultSlowCall, log: slog.New(slog.DiscardHandler)}
 }

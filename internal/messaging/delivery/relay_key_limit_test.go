@@ -132,7 +132,7 @@ func TestRelayRetriesRejectedHeads(t *testing.T) {
 // A message counts from the time the broker accepted it, not from the time that was recorded.
 func TestAcceptTimesIgnoreEarlierMessages(t *testing.T) {
 	t.Parallel()
-	l := newQueueSet(1, newEncoder(uuid.New(), "daybook"), &recordingBroker{})
+	l := newQueueSet(1, newEncoder(uuid.New(), "daybook"), &recordingBroker{}, silentWatchdog())
 	var took acceptTimes
 	l.add(job{topic: "other", position: eventstore.PositionAt(7)})
 	if _, _, err := l.publishRound(t.Context()); err != nil {

@@ -36,7 +36,7 @@ type publishLoop struct {
 	pace        readPace
 	failureState
 
-	timeline eventstore.Position // the result of timelineStart when the loop began; a change means a failover
+	timeline eventstore.Position // the result of Rows.TimelineStart when the loop began; a change means a failover
 
 	through       eventstore.Position // everything up to here is published
 	read          eventstore.Position // everything up to here has been read
@@ -65,7 +65,7 @@ func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLo
 	if last == s.rows.Partitions()-1 {
 		l.last = math.MaxInt32 // also publish manually inserted rows with an invalid partition
 	}
-	l.timeline = timelineStart(s.rows)
+	l.timeline = s.rows.TimelineStart()
 	rows, _ := t.Pool.Work.Query(ctx, s.sql(tailsSQL), s.ref.Name, s.ref.Version, l.first, l.last)
 	var (
 		topic     string
@@ -82,11 +82,9 @@ func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLo
 	if err := l.refreshTopics(ctx); err != nil {
 		return nil, err
 	}
-	l.queues = newQueueSet(s.cfg.Lanes, newEncoder(l.epoch, s.ref.Store), s.publisher)
+	l.queues = newQueueSet(s.cfg.Lanes, newEncoder(l.epoch, s.ref.Store), s.publisher, s.watchdog)
 	l.queues.allowBatches(s.brokers.common.maxBatch, func(topic string) int { return s.brokers.of(topic).maxBatch })
-	l.queues.fallbacks = &fallbackLog{log: s.log, inARow: map[string]int{}}
-	l.queues.notes = &crash.Notes{Pool: t.Pool, Ref: s.ref, Lease: t.Config.Lease, Log: s.log}
-	s.watchQueues(l.queues)
+	l.queues.notes = crash.Notes{Pool: t.Pool, Ref: s.ref, Lease: t.Config.Lease, Log: s.log}
 	l.ctx, l.stop = context.WithCancel(ctx)
 	l.shared.enter(s.number, first, last)
 	return l, nil
@@ -158,7 +156,7 @@ func (l *publishLoop) step(ctx context.Context) error {
 		}
 		return err
 	}
-	if timelineStart(l.rows) != l.timeline {
+	if l.rows.TimelineStart() != l.timeline {
 		return errFailover
 	}
 	if err := l.term.Check(); err != nil {

@@ -77,18 +77,22 @@ type queueSet struct {
 	all        []*publishQueue
 	ctx        context.Context // of the current round; written only between rounds
 	busy       sync.WaitGroup  // queues running in this round
-	watchdog   *watchdog       // may be nil
-	fallbacks  *fallbackLog    // may be nil
-	notes      *crash.Notes    // may be nil
+	watchdog   *watchdog
+	fallbacks  *fallbackLog
+	notes      crash.Notes
 	allowance  crash.Allowance // of rounds with notes
 	roundNoted bool            // one note covers all messages of the current round
 }
 
-func newQueueSet(n int, e *encoder, publisher message.Publisher) *queueSet {
-	s := &queueSet{encoder: e, publisher: publisher}
+// newQueueSet returns n queues for a new lease term, and attaches the segment's watchdog to them.
+func newQueueSet(n int, e *encoder, publisher message.Publisher, w *watchdog) *queueSet {
+	s := &queueSet{encoder: e, publisher: publisher, watchdog: w, fallbacks: &fallbackLog{log: w.log, inARow: map[string]int{}}}
 	for range n {
 		s.all = append(s.all, &publishQueue{})
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.queues = s
 	return s
 }
 
@@ -157,7 +161,7 @@ func (s *queueSet) publishRound(ctx context.Context) (messages, heads int, err *
 }
 
 // watched reports whether calls of the publisher need notes; see package crash.
-func (s *queueSet) watched() bool { return s.notes != nil && crash.Watched(s.notes.Pool) }
+func (s *queueSet) watched() bool { return crash.Watched(s.notes.Pool) }
 
 // notedRounds is the number of successful rounds in a row that get notes after a crash. Retries always do.
 const notedRounds = 8

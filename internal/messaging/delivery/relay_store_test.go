@@ -79,7 +79,7 @@ func (c *countedRows) ReadPage(ctx context.Context, q protocol.OutboxQuery) (pro
 // manyMessages returns the size of a backlog of at least a hundred pages.
 func manyMessages() int {
 	if testscale.Factor() < 1 {
-		return 100 * defaultBatchSize
+		return 100 * Config{}.withDefaults().BatchSize
 	}
 	return testscale.N(1_000_000)
 }

@@ -9,14 +9,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/protocol"
-	"github.com/daybook-go/daybook/internal/store/eventlog"
 )
 
 // Rows gives relays and subscriptions access to the outbox of a store. *postgres.Outbox implements it. Call
 // store.Outbox() once for each relay and each subscription.
-//
-// A wrapper must also forward the method TimelineStart, which reports failovers. Otherwise relays and subscriptions log a
-// warning, to slog.Default if they have no logger.
 //
 // Its methods are safe for concurrent use.
 type Rows interface {
@@ -36,6 +32,9 @@ type Rows interface {
 	// Highest returns the highest position that this process knows to be committed, without a query. SafeHead refreshes
 	// it.
 	Highest() eventstore.Position
+	// TimelineStart returns where the log resumed after its latest failover, or zero, without a query. Up to that position
+	// only the outbox can be trusted: the broker may still hold messages of lost commits.
+	TimelineStart() eventstore.Position
 	// Epoch returns the epoch that the store had when it was opened.
 	Epoch() uuid.UUID
 	// Epochs reads the store's current and earlier epochs from the database.
@@ -49,12 +48,3 @@ type Rows interface {
 // errFailover ends a relay's lease term after a database failover. The positions that the relay holds in memory may
 // belong to messages that the failover lost.
 var errFailover = errors.New("outbox: the database failed over: the relay resumes from its stored checkpoint")
-
-// timelineStart returns where the log resumed after its latest failover, or zero if rows does not report it. Up to that
-// position only the outbox can be trusted: the broker may still hold messages of lost commits.
-func timelineStart(rows Rows) eventstore.Position {
-	if r, ok := rows.(eventlog.Timeline); ok {
-		return r.TimelineStart()
-	}
-	return eventstore.Position{}
-}

@@ -77,7 +77,7 @@ type Subscription struct {
 	receiver  *receiver
 	state     eventstore.Health
 	counts    counts
-	pools     map[consumer.Ref]*pgxpool.Pool // from Begin, for reading the relay's progress
+	pool      *pgxpool.Pool // from Begin, for reading the relay's progress
 }
 
 var (
@@ -120,7 +120,6 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
 	s.followers = map[*reader[item]]*demand.Pace{}
-	s.pools = map[consumer.Ref]*pgxpool.Pool{}
 	s.status.OnChange = func(failure error) {
 		s.failures.Observe(time.Time{}, failure, report.BrokerUnreachable)
 		if failure != nil {
@@ -241,7 +240,7 @@ func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pools[ref] = db
+	s.pool = db
 	return eventstore.PositionAt(start), nil
 }
 

@@ -120,6 +120,8 @@ func (r *fakeRows) Clean(context.Context, time.Duration) (protocol.CleanReport, 
 	return protocol.CleanReport{}, nil
 }
 
+func (r *fakeRows) TimelineStart() eventstore.Position { return eventstore.Position{} }
+
 func (r *fakeRows) Highest() eventstore.Position { return r.end() }
 
 func (r *fakeRows) Epoch() uuid.UUID { return r.epoch }

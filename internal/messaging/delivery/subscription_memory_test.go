@@ -125,7 +125,7 @@ func TestStalledConsumerBlocksBrokerOnce(t *testing.T) {
 func TestFullBufferBlocksBrokerForOneSecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &receiver{sub: new(Subscription), buffer: newItemBuffer(100)}
+		r := &receiver{sub: new(Subscription), buffer: newBuffer(100, (*item).size)}
 		stalled := r.buffer.reader()
 		defer stalled.close()
 		began := time.Now()

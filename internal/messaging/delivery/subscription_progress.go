@@ -2,15 +2,13 @@ package delivery
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/command/protocol"
+	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -92,31 +90,22 @@ func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) 
 	return after
 }
 
-// readRelayProgress reads the relay's progress from the database. It tries the pool of each consumer in turn, because
-// the pool of a stopped runner is closed. It returns nil if all queries fail, or if no relay has run in this epoch.
-// asker gets the pool that has answered.
+// readRelayProgress reads the relay's progress from the database. It returns nil if the query fails, or if no relay has
+// run in this epoch. asker gets the pool once it has answered.
 func (s *Subscription) readRelayProgress(ctx context.Context, asker *demand.Asker) relayProgress {
 	s.mu.Lock()
-	pools := slices.Collect(maps.Values(s.pools))
+	db := s.pool
 	s.mu.Unlock()
-	sql := pgsql.Expand(relayProgressSQL, s.rows.Schema())
-	for _, db := range pools {
-		rows, _ := db.Query(ctx, sql, relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
-		progress, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (partitionProgress, error) {
-			var tail, through int64
-			err := row.Scan(&tail, &through)
-			return partitionProgress{eventstore.PositionAt(tail), eventstore.PositionAt(through)}, err
-		})
-		if err != nil {
-			continue
-		}
-		asker.DB = db
-		if len(progress) != s.rows.Partitions() {
-			return nil
-		}
-		return progress
+	rows, _ := db.Query(ctx, pgsql.Expand(relayProgressSQL, s.rows.Schema()), relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
+	progress, err := bulk.Collect(rows, func(p *partitionProgress) []any { return []any{&p.tail, &p.through} })
+	if err != nil {
+		return nil
 	}
-	return nil
+	asker.DB = db
+	if len(progress) != s.rows.Partitions() {
+		return nil
+	}
+	return progress
 }
 
 // relayProgressSQL selects the last published position and the relay's checkpoint for each partition. The two are

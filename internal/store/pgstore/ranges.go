@@ -86,8 +86,6 @@ SELECT array_agg(r.first_position ORDER BY r.first_position), coalesce(max(r.nex
        (SELECT s.range_size FROM {schema}.store s WHERE s.singleton), (` + eventlog.LastDrawnSQL + `) FROM {schema}.ranges r`
 )
 
-var _ eventlog.Timeline = (*Outbox)(nil)
-
 // TimelineStart returns the position at which the log resumed after the latest failover or point-in-time recovery, or zero
 // if there was none. A message at or below it that comes from a broker or a cache may belong to a lost commit. It does
 // not query the database; [Outbox.SafeHead] brings it up to date. While a failover is not yet recorded, it is above
