@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"fmt"
+
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/brokerstatus"
@@ -37,4 +39,15 @@ func (s *subscriber) detachedConsumers() (found []detachedConsumer) {
 		}
 	}
 	return found
+}
+
+// refuseDetachedInbox fails if a subscription that is not durable may be the one that an inbox has announced.
+func (s *subscriber) refuseDetachedInbox(topic string) error {
+	for _, c := range s.detachedConsumers() {
+		if s.durable == nil && c.topic == topic && c.monitor.Durable != "" {
+			return fmt.Errorf("%s: inbox %q would lose the messages of %q while no process runs, because its wrapper hides Durable and "+
+				"replaces the context of Subscribe: pass that context on, or wrap broker.Durable(%[2]q)", s.client.kind, c.monitor.Durable, topic)
+		}
+	}
+	return nil
 }

@@ -28,13 +28,16 @@ type subscriber struct {
 }
 
 func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	if s.durable == nil {
-		brokerstatus.ReportTransient(ctx)
-	}
 	request := Request{Topic: topic, Durable: s.durable}
 	if monitor, ok := brokerstatus.From(ctx); ok && monitor.Consumer {
 		s.client.detached.Delete(monitor)
+		if request.Durable == nil && monitor.Durable != "" {
+			request.Durable = &monitor.Durable
+		}
 		return s.open(ctx, request)
+	}
+	if err := s.refuseDetachedInbox(topic); err != nil {
+		return nil, err
 	}
 	request.Ordered = true
 	plain := &plainSubscription{from: s, request: request}

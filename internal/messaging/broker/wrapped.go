@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"reflect"
 	"sync"
 
@@ -34,8 +35,9 @@ func FindGrantAuditor(publisher message.Publisher) GrantAuditor {
 	return nil
 }
 
-// FindAudited returns s if it is an [AuditedSubscriber], or else the one that it wraps.
-func FindAudited(s message.Subscriber) Hidden[AuditedSubscriber] {
+// FindAudited returns s if it is an [AuditedSubscriber], or else the one that it wraps. If that is a whole client, the
+// result has the name durable.
+func FindAudited(s message.Subscriber, durable string) Hidden[AuditedSubscriber] {
 	if audited, ok := s.(AuditedSubscriber); ok {
 		return Hidden[AuditedSubscriber]{Value: audited}
 	}
@@ -43,7 +45,7 @@ func FindAudited(s message.Subscriber) Hidden[AuditedSubscriber] {
 	if found.Value == nil {
 		return Hidden[AuditedSubscriber]{Unreadable: found.Unreadable}
 	}
-	return Hidden[AuditedSubscriber]{Value: found.Value}
+	return Hidden[AuditedSubscriber]{Value: &subscriber{client: found.Value.client, durable: cmp.Or(found.Value.durable, &durable)}}
 }
 
 // find follows the fields that implement Role to the nearest *T. It always reads embedded fields, which the wrapper's

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -51,9 +49,9 @@ type Inbox struct {
 // pool belongs to the inbox's own database, which must be migrated with postgres.Migrate. Running components share
 // connections opened with its settings. The caller closes subscriber.
 //
-// With an [outbox.Broker], the inbox uses a durable consumer named after Config.Name and Config.Version. Any other
-// subscriber must have its own durable queue, consumer or group, shared by the inbox's processes. Otherwise the broker
-// drops messages while no process is subscribed.
+// With an [outbox.Broker], also behind a wrapper, the inbox uses a durable consumer named after Config.Name and
+// Config.Version. Any other subscriber must have its own durable queue, consumer or group, shared by the inbox's
+// processes. Otherwise the broker drops messages while no process is subscribed.
 func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg inbox.Config, handler inbox.Handler) (*Inbox, error) {
 	return newProbed(pool, subscriber, cfg, handler, nil)
 }
@@ -68,14 +66,13 @@ func newProbed(pool *pgxpool.Pool, subscriber message.Subscriber, cfg inbox.Conf
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	warnings := cmp.Or(cfg.Logger, slog.Default())
 	cfg = withDefaults(cfg)
+	durable := cfg.Name
+	if cfg.Version > 1 {
+		durable = fmt.Sprintf("%s@v%d", durable, cfg.Version)
+	}
 	if broker, ok := subscriber.(outbox.Broker); ok {
-		name := cfg.Name
-		if cfg.Version > 1 {
-			name = fmt.Sprintf("%s@v%d", name, cfg.Version)
-		}
-		subscriber = broker.Durable(name)
+		subscriber = broker.Durable(durable)
 	}
 	ref := consumer.Ref{Store: cfg.Schema, Name: cfg.Name, Version: cfg.Version}
 	in := &Inbox{pool: pool, subscriber: subscriber, handler: handler, cfg: cfg, ref: ref, owner: parking.OwnerOf(registry.Ref(ref)), now: time.Now}
@@ -84,10 +81,7 @@ func newProbed(pool *pgxpool.Pool, subscriber message.Subscriber, cfg inbox.Conf
 	}
 	in.state.log = cfg.Logger.With("inbox", cfg.Name, "version", in.ref.Version, "topic", cfg.Topic)
 	in.state.broker.OnChange = in.state.logBroker
-	in.state.broker.OnTransient = sync.OnceFunc(func() {
-		warnings.Warn("inbox: the broker's wrapper has no method Durable, so messages are lost while no process is subscribed",
-			"inbox", cfg.Name, "remedy", "wrap the result of Broker.Durable instead of the broker")
-	})
+	in.state.broker.Durable = durable
 	in.worker = consumer.New(consumer.Spec{
 		Ref: in.ref, Partitions: cfg.Partitions, Applier: applier{in}, Obstacle: in.obstacle,
 		Destination: instrument.Destination{Name: cfg.Topic},

@@ -163,7 +163,7 @@ func (in *Inbox) setGaps(gaps []inbox.Gap) {
 // daybook.Finding. An App calls it at start-up and then hourly. It returns nothing unless the subscriber is an
 // [outbox.Broker] or comes from its Durable method, also behind a wrapper.
 func (in *Inbox) Findings(ctx context.Context) ([]finding.Finding, error) {
-	auditor := brokers.FindAudited(in.subscriber)
+	auditor := brokers.FindAudited(in.subscriber, in.state.broker.Durable)
 	if auditor.Unreadable {
 		in.state.log.Info("inbox: the broker's settings are not checked, because Daybook cannot see into the subscriber",
 			"subscriber", fmt.Sprintf("%T", in.subscriber), "remedy", "if it wraps the result of Broker.Durable, embed that in a struct")

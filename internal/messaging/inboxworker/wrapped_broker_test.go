@@ -1,8 +1,8 @@
 package inboxworker
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"strings"
 	"sync"
 	"testing"
@@ -15,32 +15,67 @@ import (
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
-func TestWrapperThatHidesDurableIsReported(t *testing.T) {
+// recordingDriver passes on the durable name of each subscription, or "" if it has none.
+type recordingDriver struct {
+	lossyDriver
+	names chan string
+}
+
+func (d recordingDriver) Subscribe(ctx context.Context, r brokers.Request) (brokers.Receiver, error) {
+	d.names <- *cmp.Or(r.Durable, new(""))
+	return func(chan<- *message.Message) { <-ctx.Done() }, nil
+}
+
+// detaching passes on a context without the values of the caller's.
+type detaching struct{ message.Subscriber }
+
+func (d detaching) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	unrelated, cancel := context.WithCancel(context.Background())
+	context.AfterFunc(ctx, cancel)
+	return d.Subscriber.Subscribe(unrelated, topic)
+}
+
+func TestInboxIsDurableBehindAWrapper(t *testing.T) {
 	t.Parallel()
-	client := brokers.Dial("test", nil, func(context.Context) (brokers.Driver, error) { return nil, errors.New("down") })
+	driver := recordingDriver{names: make(chan string, 1)}
+	client := brokers.Dial("test", nil, func(context.Context) (brokers.Driver, error) { return driver, nil })
 	defer client.Close()
+	pool, err := pgxpool.New(t.Context(), "host=127.0.0.1") // never connects
+	livetest.Check(t, err)
+	defer pool.Close()
+	decorated, err := message.MessageTransformSubscriberDecorator(func(*message.Message) {})(client)
+	livetest.Check(t, err)
 	type wrapper struct{ message.Subscriber }
 	for name, tt := range map[string]struct {
-		subscriber message.Subscriber
-		warnings   int
+		subscriber       message.Subscriber
+		durable, refusal string
 	}{
-		"broker":          {client, 0},
-		"wrapped durable": {wrapper{client.Durable("stock")}, 0},
-		"wrapped broker":  {wrapper{client}, 1},
+		"broker":           {client, "stock@v2", ""},
+		"wrapped broker":   {wrapper{client}, "stock@v2", ""},
+		"decorated broker": {decorated, "stock@v2", ""},
+		"wrapped durable":  {wrapper{client.Durable("own")}, "own", ""},
+		"detached durable": {detaching{client.Durable("own")}, "own", ""},
+		"detached broker":  {detaching{client}, "", `wrap broker.Durable("stock@v2")`},
 	} {
-		var log livetest.LogBuffer
-		pool, err := pgxpool.New(t.Context(), "host=127.0.0.1") // never connects
+		in, err := New(pool, tt.subscriber, inbox.Config{Name: "stock", Version: 2, Topic: topic}, recordMessage)
 		livetest.Check(t, err)
-		defer pool.Close()
-		in, err := New(pool, tt.subscriber, inbox.Config{Name: "stock", Topic: topic, Logger: log.Logger()}, recordMessage)
-		livetest.Check(t, err)
-		for range 2 {
-			ctx, cancel := context.WithCancel(t.Context())
-			in.state.broker.OnChange = func(error) { cancel() }
-			in.state.broker.Run(ctx, in.subscriber, topic, nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		var failure error
+		in.state.broker.OnChange = func(err error) {
+			failure = err
+			cancel()
 		}
-		if n := strings.Count(log.String(), "no method Durable"); n != tt.warnings {
-			t.Errorf("%s: got %d warnings, want %d:\n%s", name, n, tt.warnings, &log)
+		in.state.broker.Run(ctx, in.subscriber, topic, nil)
+		cancel()
+		if tt.refusal != "" {
+			if failure == nil || !strings.Contains(failure.Error(), tt.refusal) || len(driver.names) > 0 {
+				t.Fatalf("%s: got %v and %d subscriptions, want none, and an error with %s", name, failure, len(driver.names), tt.refusal)
+			}
+			continue
+		}
+		livetest.Check(t, failure)
+		if got := <-driver.names; got != tt.durable {
+			t.Errorf("%s: got the durable name %q, want %q", name, got, tt.durable)
 		}
 	}
 }
@@ -64,7 +99,7 @@ func TestSettingsAreCheckedBehindAWrapper(t *testing.T) {
 		message.Subscriber
 		Next message.Subscriber
 	}
-	for want, subscriber := range []*wrapper{{Next: client.Durable("stock")}, {Subscriber: client.Durable("stock")}} {
+	for subscriber, want := range map[*wrapper]int{{Next: client.Durable("stock")}: 0, {Subscriber: client.Durable("stock")}: 1, {Subscriber: client}: 1} {
 		var log livetest.LogBuffer
 		in, err := New(pool, subscriber, inbox.Config{Name: "stock", Topic: topic, Logger: log.Logger()}, recordMessage)
 		livetest.Check(t, err)

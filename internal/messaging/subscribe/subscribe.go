@@ -41,8 +41,8 @@ type Status struct {
 	// OnChange, if set, is called when a subscription opens, fails or recovers. Its argument is the error from
 	// [Status.Failure]. It must not call the methods of Status.
 	OnChange func(failure error)
-	// OnTransient, if set, is called for each subscription that is known not to be durable.
-	OnTransient func()
+	// Durable, if set, is the [brokerstatus.Monitor.Durable] of each subscription.
+	Durable string
 
 	mu    sync.Mutex
 	links []*link // one for each active call of Run
@@ -104,7 +104,7 @@ func (s *Status) Run(ctx context.Context, subscriber message.Subscriber, topic s
 		}
 	}
 	for retry := (backoff.Exponential{}); ctx.Err() == nil; retry.Sleep(ctx) {
-		monitor := &brokerstatus.Monitor{Consumer: true, Report: func(err error) { record(true, err) }, OnTransient: s.OnTransient}
+		monitor := &brokerstatus.Monitor{Consumer: true, Report: func(err error) { record(true, err) }, Durable: s.Durable}
 		withdraw := broker.Announce(subscriber, topic, monitor)
 		reported := make(chan struct{})
 		slow := time.AfterFunc(slowAfter, func() { record(false, errSlow); close(reported) })

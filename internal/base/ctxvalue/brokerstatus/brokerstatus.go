@@ -19,8 +19,8 @@ type Monitor struct {
 	Delivery context.Context
 	// Report receives the cause of a failure, or nil when messages can arrive. It must be safe for concurrent use.
 	Report func(error)
-	// OnTransient, if set, receives the calls of [ReportTransient].
-	OnTransient func()
+	// Durable is set by an inbox. It is the name under which the broker keeps its messages, unless the subscriber has one.
+	Durable string
 
 	claimed atomic.Bool
 }
@@ -49,12 +49,4 @@ func Reporter(ctx context.Context) (report func(error)) {
 	}
 	m.claimed.Store(true)
 	return m.Report
-}
-
-// ReportTransient tells the monitor in ctx, if there is one, that the broker keeps no messages for the subscription
-// while it is closed.
-func ReportTransient(ctx context.Context) {
-	if m, ok := From(ctx); ok && m.OnTransient != nil {
-		m.OnTransient()
-	}
 }
