@@ -99,13 +99,25 @@ func migrate(ctx context.Context, db database, cfg postgres.MigrateConfig) error
 	if err := postgres.Migrate(ctx, pool, cfg); err != nil {
 		return err
 	}
-	// Every copy would otherwise get, and read past, the rows of all that later migrations have replaced.
-	if _, err := pool.Exec(ctx, "VACUUM (FULL, FREEZE) pg_proc, pg_class, pg_attribute, pg_type, pg_depend, pg_index"); err != nil {
+	if err := compactCatalog(ctx, pool); err != nil {
 		return fmt.Errorf("compact the catalog: %w", err)
 	}
 	// The next session writes the server's cache file of the catalog again, and the copies inherit it.
 	pool.Reset()
 	return pool.Ping(ctx)
+}
+
+// compactCatalog removes the rows of all that later migrations have replaced. Every copy would otherwise get them, and
+// read past them.
+//
+// It does not rewrite pg_proc. Beside a transaction in another database, VACUUM FULL copies the rows of replaced functions,
+// and fails if autovacuum has removed their bodies from the TOAST table.
+func compactCatalog(ctx context.Context, pool *pgxpool.Pool) error {
+	if _, err := pool.Exec(ctx, "VACUUM (FREEZE) pg_proc"); err != nil {
+		return err
+	}
+	_, err := pool.Exec(ctx, "VACUUM (FULL, FREEZE) pg_class, pg_attribute, pg_type, pg_depend, pg_index")
+	return err
 }
 
 // renewEpoch gives a copy of a template its own epoch, without which a store refuses to open it. The other steps of
