@@ -26,6 +26,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -139,9 +140,9 @@ func TestProjectionHasATopicOfItsOwn(t *testing.T) {
 	if err != nil || slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Subject == placedOrders.Name }) {
 		t.Errorf("got findings %v, %v; want none about the view", found, err)
 	}
-	report, err := apptest.New(t, pool, register).Rehearse(t.Context())
+	rehearsed, err := apptest.New(t, pool, register).Rehearse(t.Context())
 	livetest.Check(t, err)
-	apptest.WantError(t, errors.New(report.String()), "it reads a topic")
+	apptest.WantError(t, errors.New(rehearsed.String()), "it reads a topic")
 }
 
 // A development database rebuilds projections from the log, which has events that the topic lacks.
@@ -200,6 +201,67 @@ func TestNewVersionThatCanReadOnlyItsTopicIsRefused(t *testing.T) {
 	apptest.PlaceOrder(t, first, "1")
 	apptest.WantError(t, release(next).Migrate(t.Context()), "topic-lacks-history:placed_orders", `"order.placed"`, "so that it reads the log")
 	livetest.Check(t, release(placedOrders).Migrate(t.Context()))
+}
+
+// An old process writes no outbox rows for a route that it lacks.
+func TestSubscriptionWaitsUntilEveryProcessHasItsRoute(t *testing.T) {
+	t.Parallel()
+	broker := newChannel(t)
+	all := func(app *daybook.App) {
+		app.Publish("placed", broker)
+		app.Project(placedOrders)
+		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "placed"})
+	}
+	named := func(app *daybook.App) { subscribeToPlaced(app, broker) }
+	widened := func(app *daybook.App) {
+		app.PublishRoute(eventstore.Route{Topic: "placed", Types: []string{"order.paid", "order.placed"}}, broker)
+		app.Project(placedOrders)
+		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "placed"}, placedOrders)
+	}
+	narrow := []eventstore.Route{{Topic: "placed", Types: []string{"order.paid"}}}
+	for name, tt := range map[string]struct {
+		running   []eventstore.Route
+		subscribe func(*daybook.App)
+		refused   bool
+	}{
+		"new topic":             {nil, all, true},
+		"new filtered topic":    {nil, named, true},
+		"route loses a filter":  {narrow, all, true},
+		"route gains a type":    {narrow, widened, true},
+		"topic was deployed":    {[]eventstore.Route{{Topic: "placed"}}, all, false},
+		"the type was deployed": {[]eventstore.Route{placedRoute}, named, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pool := pgtest.New(t)
+			old := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
+				apptest.RegisterOrders(app)
+				for _, route := range tt.running {
+					app.PublishRoute(route, nil)
+				}
+			}, daybook.API))
+			isRunning := func() bool {
+				processes, err := report.Read(t.Context(), pool, "")
+				livetest.Check(t, err)
+				return len(processes) > 0 && processes[0].State == report.Alive
+			}
+			livetest.Eventually(t, "the old process reports", isRunning)
+			migrate := func() error {
+				return apptest.New(t, pool, func(app *daybook.App) {
+					apptest.RegisterOrders(app)
+					tt.subscribe(app)
+				}).Migrate(t.Context())
+			}
+			if tt.refused {
+				for range 2 { // a refusal must not record the route
+					apptest.WantError(t, migrate(), "topic-lacks-history:placed", "deploy the route to every process first")
+				}
+				old.Close()
+				livetest.Eventually(t, "the old process stops", func() bool { return !isRunning() })
+			}
+			livetest.Check(t, migrate())
+		})
+	}
 }
 
 func TestProjectionOfATopicResumesFromItsCheckpoint(t *testing.T) {

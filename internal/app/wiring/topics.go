@@ -59,6 +59,17 @@ func (w *Program) MatchesLog(s *Subscription) bool {
 	})
 }
 
+// Feeds reports whether another release's route publishes the aggregates' event types that the subscription needs.
+func (w *Program) Feeds(other eventstore.Route, s *Subscription) bool {
+	if s == w.EventTopic {
+		return len(w.TypesOf(other)) == len(w.TypesOf(eventstore.Route{}))
+	}
+	return !slices.ContainsFunc(s.Readers, func(ref consumer.Ref) bool {
+		types, _ := w.typesRead(ref)
+		return len(w.leftOut(&other, types)) > 0
+	})
+}
+
 // typesRead returns the stored names that a projection reads, unless it is inline or not registered.
 func (w *Program) typesRead(ref consumer.Ref) (types []string, registered bool) {
 	n := slices.IndexFunc(w.Async, func(p projection.Definition) bool { return p.ConsumerRef() == ref })
@@ -83,7 +94,7 @@ func (w *Program) checkProjectionTopics() error {
 				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s is inline or not registered: pass it to App.Project, without Inline", topic, ref))
 			} else if first := w.TopicOf(ref); first != s {
 				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s already consumes %q: name it in one call", topic, ref, first.Config.Topic))
-			} else if lacking := w.leftOut(topic, types); len(lacking) > 0 {
+			} else if lacking := w.leftOut(w.RouteOf(topic), types); len(lacking) > 0 {
 				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s reads %q, which the route leaves out: "+
 					"add them to the route, or remove the projection from the call so that it reads the log", topic, ref, lacking))
 			}
@@ -92,9 +103,8 @@ func (w *Program) checkProjectionTopics() error {
 	return errors.Join(errs...)
 }
 
-// leftOut returns the aggregates' event types among types that the route of a topic never publishes.
-func (w *Program) leftOut(topic string, types []string) []string {
-	route := w.RouteOf(topic)
+// leftOut returns the aggregates' event types among types that a route never publishes.
+func (w *Program) leftOut(route *eventstore.Route, types []string) []string {
 	if route == nil || route.Map != nil {
 		return nil
 	}
