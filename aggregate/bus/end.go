@@ -3,7 +3,6 @@ package bus
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/google/uuid"
 
@@ -13,7 +12,7 @@ import (
 // End cancels a command permanently by storing it as expired under its idempotency key. Call it before reporting to a
 // sender that a command failed: a command that this bus cannot execute may still have taken effect in another process.
 // End calls no handler, so it also works if the type is unknown, the data is unreadable or the sender is forbidden.
-// Pass the command as it was dispatched, with its Data and its ID or key.
+// Pass the command as it was stored, with its Data and its ID or key, and without a Payload.
 //
 // The error gives the outcome:
 //
@@ -39,8 +38,11 @@ func (b internals) End(ctx context.Context, command Command) (reply Reply, err e
 	if !known {
 		route = unknownRoute
 	}
-	if err := b.prepareEnd(&c, route, known); err != nil {
-		return Reply{}, err
+	if c.Data == nil {
+		c.Data = []byte{}
+	}
+	if known {
+		_ = route.tryDecodePayload(&c) // a command with undecodable data must still expire
 	}
 	if now := b.clock(); !c.pastDeadline(now) {
 		c.Deadline = now
@@ -50,39 +52,12 @@ func (b internals) End(ctx context.Context, command Command) (reply Reply, err e
 	return b.chain(c.withMetadata(ctx), &c)
 }
 
-// prepareEnd decodes the payload if possible. Undecodable data is not an error, because such a command must still
-// expire.
-func (b *Bus) prepareEnd(c *Command, r *route, known bool) error {
-	if c.Payload != nil {
-		if !known {
-			return &UnknownCommandError{Type: c.Type, GoType: fmt.Sprintf("%T", c.Payload), reason: "pass it to End with Data instead of Payload"}
-		}
-		if err := r.decodePayload(c); err != nil {
-			return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
-		}
-		return nil
-	}
-	if c.Data == nil {
-		c.Data = []byte{}
-	}
-	if known && r.tryDecodePayload(c) != nil {
-		c.Payload = nil
-	}
-	return nil
-}
-
 func (r *route) tryDecodePayload(c *Command) (err error) {
 	defer recoverDecodePanic(&err)
 	return r.decodePayload(c)
 }
 
 // unknownRoute is the route that End uses for a type without a handler.
-var unknownRoute = &route{
-	codec:    eventstore.Msgpack,
-	validate: func(any) error { return nil },
-	handle: func(_ context.Context, c *Command) (Reply, error) {
-		return Reply{}, noHandlerError(c.Type)
-	},
-}
+var unknownRoute = &route{codec: eventstore.Msgpack}
 
 func (c *Command) isEnding() bool { return c.state != nil && c.state.ending }

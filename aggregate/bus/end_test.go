@@ -103,10 +103,6 @@ func TestEndWithoutAKey(t *testing.T) {
 	}
 	_, err = inner.Of(f).End(t.Context(), bus.Command{Type: c.Type})
 	wantError(t, err, bus.ErrInvalidCommand)
-	_, err = inner.Of(f).End(t.Context(), bus.Command{Type: "strange", ID: id(1), Payload: payIn{}})
-	wantError(t, err, bus.ErrUnknownCommand)
-	_, err = inner.Of(f).End(t.Context(), bus.Command{Type: c.Type, ID: id(1), Payload: payOut{}})
-	wantError(t, err, bus.ErrInvalidCommand)
 	// End also converts a panic in the middleware into an error.
 	panicking := buses.New(buses.Config{Logger: slog.New(slog.DiscardHandler)}, func(bus.Handler) bus.Handler {
 		return func(_ context.Context, c *bus.Command) (bus.Reply, error) {

@@ -78,11 +78,11 @@ func storeOf(keying Middleware) ability.Store {
 
 func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Reply, error) {
 	state := c.state
-	if err := i.checkTenant(ctx, c); err != nil {
-		return Reply{}, err
-	}
 	if state == nil {
 		return next(ctx, c)
+	}
+	if err := i.checkTenant(ctx, c); err != nil {
+		return Reply{}, err
 	}
 	state.outcomes = i.store
 	c.deriveID(ctx) // middleware may have replaced the key or the scope
@@ -130,9 +130,6 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 
 // checkTenant refuses a command that names another tenant than its sender's context, if the store has tenants.
 func (i *idempotent) checkTenant(ctx context.Context, c *Command) error {
-	if c.state == nil {
-		return nil
-	}
 	sender := cmp.Or(tenancy.From(c.state.base), tenancy.From(ctx))
 	if sender == "" || sender == c.Metadata.Tenant {
 		return nil

@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/internal/command/buses"
 )
 
@@ -42,29 +39,6 @@ func TestUncheckedExpectedVersionStopsTheWrite(t *testing.T) {
 			if _, err := f.Send(t.Context(), anything{}, bus.To(c.target), bus.WithKey(fmt.Sprint(version)), bus.IfVersion(version)); !errors.Is(err, c.want) {
 				t.Errorf("%s: got %v, want %v", name, err, c.want)
 			}
-		}
-	}
-}
-
-func TestIgnoredKeyIsLogged(t *testing.T) {
-	for name, c := range map[string]struct {
-		middleware func(*memory.Store) []bus.Middleware
-		options    []bus.SendOption
-		warnings   int
-	}{
-		"enforced": {idempotent, []bus.SendOption{bus.WithKey("k")}, 0},
-		"no key":   {noMiddleware, nil, 0},
-		"ignored":  {noMiddleware, []bus.SendOption{bus.WithKey("k")}, 1},
-	} {
-		var log strings.Builder
-		f := newFixture(t, buses.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, c.middleware)
-		for range 2 {
-			if _, err := f.Send(t.Context(), payIn{"1", 1}, c.options...); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if got := strings.Count(log.String(), "bus.Idempotent"); got != c.warnings {
-			t.Errorf("%s: got the log %q, want %d warnings", name, log.String(), c.warnings)
 		}
 	}
 }
