@@ -261,10 +261,6 @@ func readModelProblem(err error) *Problem {
 	var readModel interface{ RetryAfter(time.Time) time.Duration } // implemented by errors of package projection; importing it would add pgx
 	if stale, ok := errors.AsType[*StaleError](err); ok {
 		return staleProblem(&stale.Lag, false)
-	} else if stopped, ok := errors.AsType[*stoppedError](err); ok {
-		return stopped.problem()
-	} else if blocked, ok := errors.AsType[*setAsideError](err); ok {
-		return blocked.problem()
 	} else if !errors.As(err, &readModel) || errors.Is(err, eventstore.ErrUnconfirmed) {
 		return nil
 	}

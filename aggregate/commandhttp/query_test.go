@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 )
 
 func TestReads(t *testing.T) {
@@ -164,7 +165,7 @@ func TestReadBehindBlockedKey(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(context.Context, eventstore.Token) error {
-			return &commandhttp.SetAsideError{Lag: commandhttp.Lag{Behind: -1, Working: true}, What: "balances", Since: time.Now()}
+			return commandhttp.AsWaitError(&readtoken.Behind{Reason: readtoken.Blocked, Projection: "balances", Missing: -1, Since: time.Now()})
 		}
 	})
 	f.openFunded(t, "a")

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -132,11 +133,11 @@ func TestStatuses(t *testing.T) {
 		{"expired", 503, fails(&bus.ExpiredError{}), postScripted, `{}`, nil, func(a result) bool { return !hasRetryAfter(a) }},
 		{"stale", 503, waits(&commandhttp.StaleError{Lag: commandhttp.Lag{Behind: 3}}), get, "", []string{tokenHeader}, hasRetryAfter},
 		{"stale", 503, waits(&commandhttp.StaleError{}), post, one, []string{tokenHeader, "Prefer: handling=lenient"}, hasRetryAfter},
-		{"stopped", 503, waits(&commandhttp.StoppedError{What: "balances", State: "paused"}), get, "", []string{tokenHeader}, hasRetryAfter},
-		{"set-aside", 503, waits(&commandhttp.SetAsideError{What: "balances", RetryAfter: 7 * time.Second}), get, "", []string{tokenHeader}, func(a result) bool {
-			return a.header.Get("Retry-After") == "7" && strings.HasPrefix(a.body["detail"].(string), "balances ")
+		{"stopped", 503, waits(commandhttp.AsWaitError(&readtoken.Behind{Reason: readtoken.Stopped, Projection: "balances", State: "paused"})), get, "", []string{tokenHeader}, hasRetryAfter},
+		{"set-aside", 503, waits(commandhttp.AsWaitError(&readtoken.Behind{Reason: readtoken.Blocked, Projection: "balances", RetryAfter: 7 * time.Second})), get, "", []string{tokenHeader}, func(a result) bool {
+			return a.header.Get("Retry-After") == "7" && strings.HasPrefix(a.body["detail"].(string), "the projection balances ")
 		}},
-		{"set-aside", 503, waits(&commandhttp.SetAsideError{}), post, one, []string{tokenHeader, "Prefer: handling=lenient"}, func(a result) bool {
+		{"set-aside", 503, waits(commandhttp.AsWaitError(&readtoken.Behind{Reason: readtoken.Blocked})), post, one, []string{tokenHeader, "Prefer: handling=lenient"}, func(a result) bool {
 			return a.header.Get("Retry-After") == "60"
 		}},
 	} {

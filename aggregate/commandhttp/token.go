@@ -61,49 +61,11 @@ func (e *StaleError) Error() string {
 	return "commandhttp: the read model is at most " + strconv.FormatInt(e.Behind, 10) + " events behind"
 }
 
-// stoppedError means that a read model is not advancing, so that waiting cannot succeed.
-type stoppedError struct {
-	// What names the read model, State is its state, such as "paused", and Since is when it stopped. The client sees
-	// all three, so do not include the cause.
-	What, State string
-	Since       time.Time
-}
-
-// Error returns a message with the read model's name and state.
-func (e *stoppedError) Error() string { return "commandhttp: " + e.What + " is " + e.State }
-
-func (e *stoppedError) problem() *Problem {
-	members := map[string]any{"state": e.State}
-	if !e.Since.IsZero() {
-		members["since"] = e.Since.UTC()
-	}
-	return &Problem{Kind: kindStopped, Detail: e.What + " is " + e.State, Extensions: members, RetryAfter: 10 * time.Second}
-}
-
 // setAsideError means that a read model has a blocked key. An event that the token may cover has failed, while other keys
 // continue. A read with Prefer: handling=lenient is still served.
 type setAsideError struct {
+	*Problem
 	Lag
-	// What names the read model, and Since is when the key was blocked. The client sees both, so do not include the key
-	// or the cause.
-	What  string
-	Since time.Time
-	// RetryAfter is the suggested delay before a retry. The default is 60 s.
-	RetryAfter time.Duration
-}
-
-// Error returns a message with the read model's name.
-func (e *setAsideError) Error() string { return "commandhttp: " + e.What + " has a blocked key" }
-
-func (e *setAsideError) problem() *Problem {
-	p := &Problem{
-		Kind: kindBlocked, RetryAfter: cmp.Or(e.RetryAfter, time.Minute),
-		Detail: e.What + " could not apply a write, and has blocked the affected data; your write is stored",
-	}
-	if !e.Since.IsZero() {
-		p.Extensions = map[string]any{"since": e.Since.UTC()}
-	}
-	return p
 }
 
 // parse merges the Consistency-Token headers into one token for each of at most maxEpochs epochs. Only a request with a
@@ -255,7 +217,7 @@ func (a *API) callWait(ctx context.Context, want consistency, wait WaitFunc, app
 		applied.add("handling=lenient")
 		return &blocked.Lag, nil
 	case errors.As(err, &blocked):
-		return nil, blocked.problem()
+		return nil, blocked.Problem
 	case errors.As(err, &stale), waitCtx.Err() != nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)):
 		lag := Lag{Behind: -1, Working: true}
 		if stale != nil {
@@ -270,21 +232,16 @@ func (a *API) callWait(ctx context.Context, want consistency, wait WaitFunc, app
 	return nil, waitProblem(err, want.token, a.cfg.Tokens)
 }
 
-// waitProblem converts the error of a stopped read model or an unknown token to a problem. It returns other errors
-// unchanged.
+// waitProblem converts the error of an unknown token to a problem. It returns other errors unchanged.
 func waitProblem(err error, token eventstore.Token, tokens Tokens) error {
-	var stopped *stoppedError
-	var history *eventstore.HistoryError
-	switch {
-	case errors.As(err, &stopped):
-		return stopped.problem()
-	case errors.As(err, &history):
-		if tokens.Epoch != uuid.Nil && token.Epoch() == tokens.Epoch {
-			return &Problem{Kind: kindBeyondLog, Field: TokenHeader, Detail: history.Reason, Remedy: history.Remedy}
-		}
-		return otherHistoryProblem()
+	history, ok := errors.AsType[*eventstore.HistoryError](err)
+	if !ok {
+		return err
 	}
-	return err
+	if tokens.Epoch != uuid.Nil && token.Epoch() == tokens.Epoch {
+		return &Problem{Kind: kindBeyondLog, Field: TokenHeader, Detail: history.Reason, Remedy: history.Remedy}
+	}
+	return otherHistoryProblem()
 }
 
 func staleProblem(lag *Lag, interrupted bool) *Problem {

@@ -1,6 +1,7 @@
 package commandhttp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -236,11 +237,17 @@ func asWaitError(err error) error {
 	}
 	what := "the projection " + e.Projection
 	lag := Lag{Want: e.Want, Have: e.Have, Behind: e.Missing, Working: !e.Idle}
+	members := map[string]any{}
+	if !e.Since.IsZero() {
+		members["since"] = e.Since.UTC()
+	}
 	switch e.Reason {
 	case readtoken.Stopped:
-		return &stoppedError{What: what, State: e.State, Since: e.Since}
+		members["state"] = e.State
+		return &Problem{Kind: kindStopped, Detail: what + " is " + e.State, Extensions: members, RetryAfter: 10 * time.Second}
 	case readtoken.Blocked:
-		return &setAsideError{Lag: lag, What: what, Since: e.Since, RetryAfter: e.RetryAfter}
+		detail := what + " could not apply a write, and has blocked the affected data; your write is stored"
+		return &setAsideError{&Problem{Kind: kindBlocked, Detail: detail, Extensions: members, RetryAfter: cmp.Or(e.RetryAfter, time.Minute)}, lag}
 	}
 	return &StaleError{lag}
 }
