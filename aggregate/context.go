@@ -23,7 +23,7 @@ type (
 // second call with the same context fails with [ErrMisuse]. Use one [Transact] for changes that belong together.
 func (internals) ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOption) context.Context {
 	option := newKeyOption(key, opts)
-	option.usage = &keyUsage{inHandler: keydetail.From(ctx) != nil}
+	option.usage = &keyUsage{inHandler: keydetail.HandlerFrom(ctx).Detail != nil}
 	return context.WithValue(ctx, idempotencyContextKey{}, &option)
 }
 

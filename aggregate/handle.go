@@ -115,7 +115,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	if err := c.config.returns.check(r.typ); err != nil {
 		return Result[stateBox]{}, misuse("%v", err)
 	}
-	if c.config.creates && keydetail.TargetFrom(ctx) != short.String() {
+	if c.config.creates && keydetail.HandlerFrom(ctx).Target != short.String() {
 		return Result[stateBox]{}, misuse("Handle cannot make an ID: pass NewID to daybook.Command or bus.HandleAddressed, or use Member.Create")
 	}
 	c.config.refusals = append(c.config.refusals, r.typ.refusals...)

@@ -51,13 +51,10 @@ func TestWrappedStoresAreRefused(t *testing.T) {
 			t.Errorf("a unit of work has run on %T", wrapper)
 			return nil
 		})
-		_, expired := aggregates.Expire(t.Context(), wrapper, "k")
-		for call, err := range map[string]error{"Transact": transacted, "Expire": expired} {
-			if !errors.Is(err, aggregate.ErrMisuse) {
-				t.Errorf("%s on %T: got %v, want ErrMisuse", call, wrapper, err)
-			}
-			wantRefusal(t, call, fmt.Sprint(err), wrapper, "App.Store()")
+		if !errors.Is(transacted, aggregate.ErrMisuse) {
+			t.Errorf("Transact on %T: got %v, want ErrMisuse", wrapper, transacted)
 		}
+		wantRefusal(t, "Transact", fmt.Sprint(transacted), wrapper, "App.Store()")
 	}
 }
 

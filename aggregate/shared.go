@@ -195,7 +195,7 @@ func (c *command) handleRejection(changed []eventstore.StreamID) error {
 func (c *command) noteOtherWriter(stream eventstore.StreamID) {
 	var shared []eventstore.StreamID
 	for _, tip := range c.linked.tips {
-		if tip.Followed() || c.work.members[tip.Stream].source().after != nil {
+		if tip.Followed() || c.work.members[tip.Stream].base.after != nil {
 			shared = append(shared, tip.Stream)
 		}
 	}

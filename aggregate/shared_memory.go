@@ -26,17 +26,6 @@ type origin struct {
 	guessed  bool           // the state only serves to learn the command's streams
 }
 
-// stateSource describes the state on which a member has decided.
-type stateSource struct {
-	stream eventstore.StreamID
-	stateInfo
-	origin
-}
-
-func (m *member) source() stateSource {
-	return stateSource{m.id, m.base.stateInfo, m.base.origin}
-}
-
 // recall is [repository.findInMemory] for a state that w will use. It counts as a load.
 func (r *repository) recall(w *Work, stream eventstore.StreamID) (state loaded, ok bool) {
 	if state, ok = r.findInMemory(w, stream); ok {
@@ -181,7 +170,7 @@ func (m *member) markOutdated(waited bool) bool {
 func (w *Work) touched() iter.Seq[*member] {
 	return func(yield func(*member) bool) {
 		for _, m := range w.order {
-			if m.isTouched() && !yield(m) {
+			if m.hasBase && !yield(m) {
 				return
 			}
 		}
@@ -190,7 +179,7 @@ func (w *Work) touched() iter.Seq[*member] {
 
 // recalled reports whether the decision rests on a state from memory.
 func (w *Work) recalled() bool {
-	return slices.ContainsFunc(w.order, func(m *member) bool { return m.source().recalled })
+	return slices.ContainsFunc(w.order, func(m *member) bool { return m.base.recalled })
 }
 
 // chainable reports whether later commands can build on the decision. A boundary does not see uncommitted events.
@@ -207,8 +196,7 @@ func (w *Work) chainable() bool {
 // command has waited since.
 func (w *Work) markOutdated(waited []queueKey) (outdated bool) {
 	for m := range w.touched() {
-		key, _ := m.queueKey()
-		if m.markOutdated(slices.Contains(waited, key)) {
+		if m.markOutdated(slices.Contains(waited, queueKey{w.store, m.id})) {
 			outdated = true
 		}
 	}
@@ -218,7 +206,7 @@ func (w *Work) markOutdated(waited []queueKey) (outdated bool) {
 // earlierAppends returns the appends whose tips the decision has seen.
 func (w *Work) earlierAppends() (appends []*pendingAppend) {
 	for _, m := range w.order {
-		if after := m.source().after; after != nil {
+		if after := m.base.after; after != nil {
 			appends = append(appends, after)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
-	"github.com/daybook-go/daybook/internal/command/streamfold"
+	"github.com/daybook-go/daybook/internal/base/inner"
 )
 
 var errNoSnapshots = errors.New("the repository has no snapshots: create it with aggregate.WithSnapshots")
@@ -15,10 +15,9 @@ var errNoSnapshots = errors.New("the repository has no snapshots: create it with
 // SnapshotKeeper rebuilds, drops and audits the snapshots of a repository. Get one from [Repository.Snapshots]. It is
 // safe for concurrent use. Commands that run meanwhile stay correct and are not blocked.
 type SnapshotKeeper struct {
-	rebuild, drop  func(ctx context.Context, id string) error
-	dropAll, drain func(ctx context.Context) error
-	audit          func(ctx context.Context, ids []string) (bool, error)
-	foldHandle
+	//lint:ignore U1000 inner.Of reads it.
+	foldPart
+	r *repository
 }
 
 // Snapshots returns the repository's [SnapshotKeeper]. Without [WithSnapshots], Drain and Audit do nothing, and the
@@ -26,16 +25,11 @@ type SnapshotKeeper struct {
 func (r *Repository[S, E]) Snapshots() *SnapshotKeeper {
 	// daybook.Aggregate returns nil for a nil type. A panic here would keep the App from reporting that mistake.
 	if r == nil {
-		return newSnapshotKeeper(nil)
+		return new(SnapshotKeeper)
 	}
-	return newSnapshotKeeper(&r.core)
-}
-
-func newSnapshotKeeper(r *repository) *SnapshotKeeper {
-	return &SnapshotKeeper{
-		rebuild: r.rebuildSnapshot, drop: r.dropSnapshots, dropAll: r.dropAllSnapshots, drain: r.drainSnapshots, audit: r.auditSnapshots,
-		foldHandle: streamfold.NewHandle(r.describeFold),
-	}
+	k := &SnapshotKeeper{r: &r.core}
+	*inner.Of(k) = r.core.describeFold
+	return k
 }
 
 // Rebuild replaces the snapshots of an aggregate with a new one, folded from all its events. Use it after fixing a bug
@@ -46,71 +40,63 @@ func newSnapshotKeeper(r *repository) *SnapshotKeeper {
 // snapshot of its own.
 //
 // Rebuild also removes the snapshots of releases whose state type has a different shape. Those releases take new ones.
-func (k *SnapshotKeeper) Rebuild(ctx context.Context, id string) error { return k.rebuild(ctx, id) }
-
-// Drop removes all snapshots of an aggregate, including those of other releases. The next load reads its events, and
-// commands take new snapshots as they become due.
-func (k *SnapshotKeeper) Drop(ctx context.Context, id string) error { return k.drop(ctx, id) }
-
-// DropAll is like Drop for all aggregates of the repository's type. It deletes in small batches, so some snapshots may
-// remain after an error.
-func (k *SnapshotKeeper) DropAll(ctx context.Context) error { return k.dropAll(ctx) }
-
-// Drain waits until every queued snapshot has been stored or has failed. It returns the context's error if ctx ends
-// first. Call it before closing the store. Skipping it is safe, because a lost snapshot becomes due again.
-func (k *SnapshotKeeper) Drain(ctx context.Context) error { return k.drain(ctx) }
-
-func (r *repository) drainSnapshots(ctx context.Context) error {
-	if r.snapshots == nil {
-		return nil
-	}
-	if err := r.snapshots.queue.drain(ctx); err != nil {
-		return fmt.Errorf("aggregate: drain snapshots of %q: %w", r.typ.category, err)
-	}
-	return nil
-}
-
-func (r *repository) dropSnapshots(ctx context.Context, id string) error {
-	stream, err := r.stream(ctx, id)
+func (k *SnapshotKeeper) Rebuild(ctx context.Context, id string) error {
+	ctx = copies.Without(ctx)
+	stream, err := k.r.stream(ctx, id)
 	if err != nil {
-		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.stream(id), err)
+		return fmt.Errorf("aggregate: snapshots of %s: %w", k.r.typ.stream(id), err)
 	}
-	return r.withSnapshotsSuspended(ctx, &stream, "drop snapshots of "+stream.String(), func() error {
-		return r.snapshots.store.Delete(ctx, stream)
+	return k.r.withSnapshotsSuspended(ctx, &stream, "rebuild snapshot of "+stream.String(), func() error {
+		if err := k.r.snapshots.store.Delete(ctx, stream); err != nil {
+			return err
+		}
+		erasures, err := k.r.countErasures(ctx, stream)
+		if err != nil {
+			return err
+		}
+		state, err := k.r.replay(ctx, stream, eventstore.Range{})
+		if err != nil || state.version == 0 {
+			return k.r.explainUnknownType(ctx, stream, err)
+		}
+		job := snapshotJob{stream: stream, version: state.version, lastID: state.lastID, erasures: erasures, takenAt: k.r.snapshots.policy.Clock()}
+		if job.data, err = k.r.snapshots.encode(state.state); err != nil {
+			return err
+		}
+		return k.r.saveSnapshot(ctx, job)
 	})
 }
 
-func (r *repository) dropAllSnapshots(ctx context.Context) error {
-	return r.withSnapshotsSuspended(ctx, nil, fmt.Sprintf("drop all snapshots of %q", r.typ.category), func() error {
-		_, err := r.snapshots.store.DeleteCategory(ctx, r.typ.category)
+// Drop removes all snapshots of an aggregate, including those of other releases. The next load reads its events, and
+// commands take new snapshots as they become due.
+func (k *SnapshotKeeper) Drop(ctx context.Context, id string) error {
+	stream, err := k.r.stream(ctx, id)
+	if err != nil {
+		return fmt.Errorf("aggregate: snapshots of %s: %w", k.r.typ.stream(id), err)
+	}
+	return k.r.withSnapshotsSuspended(ctx, &stream, "drop snapshots of "+stream.String(), func() error {
+		return k.r.snapshots.store.Delete(ctx, stream)
+	})
+}
+
+// DropAll is like Drop for all aggregates of the repository's type. It deletes in small batches, so some snapshots may
+// remain after an error.
+func (k *SnapshotKeeper) DropAll(ctx context.Context) error {
+	return k.r.withSnapshotsSuspended(ctx, nil, fmt.Sprintf("drop all snapshots of %q", k.r.typ.category), func() error {
+		_, err := k.r.snapshots.store.DeleteCategory(ctx, k.r.typ.category)
 		return err
 	})
 }
 
-func (r *repository) rebuildSnapshot(ctx context.Context, id string) error {
-	ctx = copies.Without(ctx)
-	stream, err := r.stream(ctx, id)
-	if err != nil {
-		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.stream(id), err)
+// Drain waits until every queued snapshot has been stored or has failed. It returns the context's error if ctx ends
+// first. Call it before closing the store. Skipping it is safe, because a lost snapshot becomes due again.
+func (k *SnapshotKeeper) Drain(ctx context.Context) error {
+	if k.r.snapshots == nil {
+		return nil
 	}
-	return r.withSnapshotsSuspended(ctx, &stream, "rebuild snapshot of "+stream.String(), func() error {
-		if err := r.snapshots.store.Delete(ctx, stream); err != nil {
-			return err
-		}
-		erasures, err := r.countErasures(ctx, stream)
-		if err != nil {
-			return err
-		}
-		state, err := r.replay(ctx, stream, eventstore.Range{})
-		if err != nil || state.version == 0 {
-			return r.explainUnknownType(ctx, stream, err)
-		}
-		job := snapshotJob{stream: stream, version: state.version, lastID: state.lastID, erasures: erasures, takenAt: r.snapshots.policy.Clock()}
-		if job.data, err = r.snapshots.encode(state.state); err != nil {
-			return err
-		}
-		return r.saveSnapshot(ctx, job)
-	})
+	if err := k.r.snapshots.queue.drain(ctx); err != nil {
+		return fmt.Errorf("aggregate: drain snapshots of %q: %w", k.r.typ.category, err)
+	}
+	return nil
 }
 
 // withSnapshotsSuspended calls do while loads of the stream bypass the cache and snapshots. A nil stream means all

@@ -88,10 +88,7 @@ func (b *builds) noteMatch(stream eventstore.StreamID, stored snapshot.Snapshot)
 // Audit compares the newest snapshots of the given aggregates with a replay of their events. If one differs, it calls
 // [SnapshotKeeper.DropAll] and reports true. Without [WithSnapshots] it does nothing.
 func (k *SnapshotKeeper) Audit(ctx context.Context, ids ...string) (stale bool, err error) {
-	return k.audit(ctx, ids)
-}
-
-func (r *repository) auditSnapshots(ctx context.Context, ids []string) (stale bool, err error) {
+	r := k.r
 	if r.snapshots == nil {
 		return false, nil
 	}
@@ -108,7 +105,7 @@ func (r *repository) auditSnapshots(ctx context.Context, ids []string) (stale bo
 		}
 	}
 	if stale {
-		errs = append(errs, r.dropAllSnapshots(ctx))
+		errs = append(errs, k.DropAll(ctx))
 	}
 	return stale, errors.Join(append(errs, ctx.Err())...)
 }

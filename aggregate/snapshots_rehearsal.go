@@ -4,12 +4,13 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/inner"
 	"github.com/daybook-go/daybook/internal/command/streamfold"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// foldHandle gives the embedded field of [SnapshotKeeper] an unexported name.
-type foldHandle = streamfold.Handle
+// foldPart describes the aggregate type of a [SnapshotKeeper] to a rehearsal.
+type foldPart = inner.Part[func() streamfold.Aggregate]
 
 func (r *repository) describeFold() streamfold.Aggregate {
 	a := streamfold.Aggregate{

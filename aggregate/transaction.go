@@ -83,7 +83,7 @@ func (t *transaction) execute(ctx context.Context, now time.Time, decide func(co
 		done.Refused = refusal != nil && errors.Is(err, refusal) && isRefusal(err)
 		return done, err
 	}
-	if streams := named(keydetail.TargetFrom(ctx), maps.Keys(receipt.Versions)); len(streams) == 1 {
+	if streams := named(keydetail.HandlerFrom(ctx).Target, maps.Keys(receipt.Versions)); len(streams) == 1 {
 		done.Stream, done.Version = streams[0], receipt.Versions[streams[0]]
 	}
 	switch {

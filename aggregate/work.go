@@ -83,18 +83,16 @@ func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.Outcome
 
 // hasEvents reports whether any member has decided an event.
 func (w *Work) hasEvents() bool {
-	return slices.ContainsFunc(w.order, func(m *member) bool { return m.version() > m.source().version })
+	return slices.ContainsFunc(w.order, func(m *member) bool { return len(m.pending) > 0 })
 }
 
 // touchedStreams returns the streams of the members that were loaded or created. It also returns their queues and
 // those of the boundaries, in lock order.
 func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamID) {
-	for _, m := range w.order {
-		if m.isTouched() {
-			streams = append(streams, m.source().stream)
-			if key, ok := m.queueKey(); ok {
-				queues = append(queues, key)
-			}
+	for m := range w.touched() {
+		streams = append(streams, m.id)
+		if m.repository.useQueues {
+			queues = append(queues, queueKey{w.store, m.id})
 		}
 	}
 	for _, c := range w.conditions { // no category has a space
@@ -109,7 +107,7 @@ func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamI
 
 func (w *Work) refusals() (all []Refusal) {
 	for _, m := range w.order {
-		all = append(all, m.refusals()...)
+		all = append(all, m.repository.typ.refusals...)
 	}
 	return all
 }

@@ -22,7 +22,7 @@ func (c *command) requireVersion(ctx context.Context) {
 	run, registered := c.run, c.registered
 	c.run = func(w *Work) error {
 		err := run(w)
-		checked, mismatch := w.checkVersion(keydetail.TargetFrom(ctx), *want)
+		checked, mismatch := w.checkVersion(keydetail.HandlerFrom(ctx).Target, *want)
 		switch {
 		case mismatch != nil:
 			return mismatch

@@ -28,14 +28,3 @@ type State interface {
 	// snapshot is not known to be an exact copy of a state.
 	Compare(stored snapshot.Snapshot) (field string, usable bool)
 }
-
-// Handle carries an Aggregate. A public type that embeds it gains no exported name.
-type Handle struct{ describe func() Aggregate }
-
-// NewHandle returns a Handle that calls describe.
-func NewHandle(describe func() Aggregate) Handle { return Handle{describe} }
-
-func (h Handle) aggregate() Aggregate { return h.describe() }
-
-// Of returns the Aggregate of a type that embeds a [Handle].
-func Of(holder interface{ aggregate() Aggregate }) Aggregate { return holder.aggregate() }

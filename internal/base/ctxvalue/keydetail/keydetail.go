@@ -64,24 +64,6 @@ func HandlerFrom(ctx context.Context) Handler {
 	return c.Handler
 }
 
-// From returns the Func that was passed to [With], or nil outside a handler.
-func From(ctx context.Context) Func {
-	c, _ := ctx.Value(contextKey{}).(command)
-	return c.Detail
-}
-
-// TargetFrom returns the target of the handler's command, or "".
-func TargetFrom(ctx context.Context) string {
-	c, _ := ctx.Value(contextKey{}).(command)
-	return c.Target
-}
-
-// PrivateFrom returns the private key of the handler's command, or the zero value.
-func PrivateFrom(ctx context.Context) Private {
-	c, _ := ctx.Value(contextKey{}).(command)
-	return c.Private
-}
-
 // Request returns the bytes that are compared when the key of a command is reused. A zero byte separates the type from
 // the data, because a type name cannot contain one.
 func Request(commandType string, data []byte) []byte {
