@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 )
@@ -146,7 +147,8 @@ func decoding[E posted | postedPrivate](catalog *eventstore.Catalog, stored even
 // startupFigure compares repeated checks of a long and a short log. Both logs grow by half after the first check.
 func startupFigure(ctx context.Context, e *env, n int) (figure, error) {
 	catalog := eventstore.NewCatalog(postedType)
-	shapes := preflight.Shapes{Aggregates: map[string]*eventstore.Catalog{"account": catalog}, Logger: slog.New(slog.DiscardHandler)}
+	shapes := preflight.Release{Program: &wiring.Program{Aggregates: []wiring.Aggregate{{Category: "account", Events: catalog}}}}
+	shapes.Logger = slog.New(slog.DiscardHandler)
 	var checks []func() error
 	for _, size := range []int{n, n / 10} {
 		pool, err := freshDatabase(ctx, e.server, fmt.Sprint("bench_startup_", size))

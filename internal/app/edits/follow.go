@@ -61,7 +61,7 @@ func Follow(ctx context.Context, pool *pgxpool.Pool, checks *preflight.Checker, 
 }
 
 func (f follower) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
-	edit, err := Read(ctx, f.Shapes().Records(pool), f.program())
+	edit, err := Read(ctx, f.Records(pool), f.program())
 	if err != nil {
 		return err
 	}

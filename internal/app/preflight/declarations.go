@@ -36,8 +36,5 @@ func checkDeclarations(ctx context.Context, in input, _ *outcome) error {
 		}
 		open = append(open, asked...)
 	}
-	if len(open) == 0 {
-		return nil
-	}
-	return open
+	return open.orNil()
 }

@@ -14,7 +14,7 @@ import (
 // auditShapes reports the stored events that this release cannot read in full. The start-up check tolerates them after
 // a rollback.
 func auditShapes(ctx context.Context, in input) (found []Finding, _ error) {
-	scopes, err := in.Shapes().Scopes()
+	scopes, err := in.Scopes()
 	if err != nil {
 		return nil, err
 	}
@@ -22,7 +22,7 @@ func auditShapes(ctx context.Context, in input) (found []Finding, _ error) {
 		head, err := in.Store.SafeHead(ctx)
 		return head.Ordinal(), err
 	})
-	problems, err := in.Shapes().checker(in.Pool, safeHead).Audit(ctx, scopes...)
+	problems, err := in.shapeChecker(in.Pool, safeHead).Audit(ctx, scopes...)
 	remedy := "deploy a release that reads them, then rebuild the projections that have processed them"
 	if len(problems) > 0 {
 		if marked, _ := development.IsMarked(ctx, in.Pool); marked { // after an error, the other remedy holds too
@@ -43,14 +43,14 @@ func auditShapes(ctx context.Context, in input) (found []Finding, _ error) {
 
 // logIgnoredNames logs the events whose json field names the codec ignores. That loses no data, so it is no finding.
 func logIgnoredNames(_ context.Context, in input) ([]Finding, error) {
-	s := in.Shapes()
+	catalogs := in.catalogs()
 	type detector interface {
 		IgnoredJSONTags(reflect.Type) (hidden, renamed []string)
 	}
 	var ignoringNames []string
-	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
-		for _, name := range s.Aggregates[category].Types() {
-			chain := upcast.Of(s.Aggregates[category])[name].Chain
+	for _, category := range slices.Sorted(maps.Keys(catalogs)) {
+		for _, name := range catalogs[category].Types() {
+			chain := upcast.Of(catalogs[category])[name].Chain
 			if codec, ok := chain.Codec().(detector); ok {
 				if _, renamed := codec.IgnoredJSONTags(chain.GoType()); len(renamed) > 0 {
 					ignoringNames = append(ignoringNames, name)
@@ -59,7 +59,7 @@ func logIgnoredNames(_ context.Context, in input) ([]Finding, error) {
 		}
 	}
 	if len(ignoringNames) > 0 {
-		s.Logger.Info("daybook: these events are stored under their Go field names: to use their json tags, "+
+		in.Logger.Info("daybook: these events are stored under their Go field names: to use their json tags, "+
 			"add eventstore.EncodedAs(eventstore.MsgpackJSONTags) to the TypeOf", "events", ignoringNames)
 	}
 	return nil, nil

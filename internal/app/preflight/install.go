@@ -45,10 +45,7 @@ func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
 			}
 		}
 	}
-	if len(refused) == 0 {
-		return nil
-	}
-	return refused
+	return refused.orNil()
 }
 
 // checkInstalled reports the projections and sagas that Migrate has not installed. It applies to every role: a saga that

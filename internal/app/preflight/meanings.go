@@ -37,8 +37,5 @@ func checkMeanings(ctx context.Context, in input, _ *outcome) error {
 			}
 		}
 	}
-	if len(open) == 0 {
-		return nil
-	}
-	return open
+	return open.orNil()
 }

@@ -31,6 +31,14 @@ type several []error
 func (s several) Error() string   { return errors.Join(s...).Error() }
 func (s several) Unwrap() []error { return s }
 
+// orNil returns s as an error, or nil if it is empty.
+func (s several) orNil() error {
+	if len(s) == 0 {
+		return nil
+	}
+	return s
+}
+
 // ExplainDenied adds the remedy to an error about missing database privileges.
 func ExplainDenied(err error) error {
 	if pgsql.Is(err, pgsql.InsufficientPrivilege) {

@@ -39,7 +39,7 @@ func (in input) nameChecker(ctx context.Context) (names.Checker, error) {
 
 // checkStored compares the code's names and types with the stored ones. The returned function records them.
 func checkStored(ctx context.Context, in input, check shapeCheck) (record func() error, err error) {
-	recordShapes, shapesErr := in.Shapes().check(ctx, in.Pool, check)
+	recordShapes, shapesErr := in.checkShapes(ctx, in.Pool, check)
 	if shapesErr != nil && !errors.Is(shapesErr, shape.ErrIncompatible) {
 		return nil, shapesErr
 	}
@@ -147,7 +147,7 @@ func auditNames(ctx context.Context, in input) ([]Finding, error) {
 
 // NameChecker returns the comparison of the release's names with the stored ones.
 func (rel Release) NameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {
-	checker := names.Checker{Shapes: rel.Shapes().Records(pool), Claims: rel.Claims(), Program: MainPackage(), Accept: rel.Accept}
+	checker := names.Checker{Shapes: rel.Records(pool), Claims: rel.Claims(), Program: MainPackage(), Accept: rel.Accept}
 	installed, err := sagatools.ListInstalled(ctx, pool, admin.InSchema(rel.Schema))
 	for _, s := range installed {
 		checker.Sagas = append(checker.Sagas, names.InstalledSaga{Name: s.Name, Retired: s.Retired, Unfinished: s.Unfinished})
@@ -166,7 +166,7 @@ func MainPackage() string {
 
 // Claims returns the stored names that the App registers. They are the same in all roles.
 func (rel Release) Claims() []names.Claim {
-	w, claims := rel.Program, rel.Shapes().aggregateClaims()
+	w, claims := rel.Program, rel.aggregateClaims()
 	add := func(kind names.Kind, name string, triggers ...string) {
 		claims = append(claims, names.Claim{Name: names.Name{Kind: kind, Name: name}, Triggers: triggers})
 	}
@@ -208,11 +208,12 @@ func (rel Release) Claims() []names.Claim {
 	return claims
 }
 
-func (s Shapes) aggregateClaims() (claims []names.Claim) {
-	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
+func (rel Release) aggregateClaims() (claims []names.Claim) {
+	catalogs := rel.catalogs()
+	for _, category := range slices.Sorted(maps.Keys(catalogs)) {
 		claims = append(claims, names.Claim{
 			Name:  names.Name{Kind: names.Aggregate, Name: category},
-			Types: shape.Set{Kind: shape.Event, Types: upcast.Of(s.Aggregates[category])},
+			Types: shape.Set{Kind: shape.Event, Types: upcast.Of(catalogs[category])},
 		})
 	}
 	return claims

@@ -22,11 +22,11 @@ func lostTagFindings(ctx context.Context, in input) ([]Finding, error) {
 	if in.refused { // the check of stored data names them, unless this is a rollback
 		return nil, nil
 	}
-	scopes, err := in.Shapes().Scopes()
+	scopes, err := in.Scopes()
 	if err != nil {
 		return nil, err
 	}
-	return in.Shapes().Records(in.Pool).LostTags(ctx, in.Accept, scopes...)
+	return in.Records(in.Pool).LostTags(ctx, in.Accept, scopes...)
 }
 
 // erasureFindings reports personal data that remains after an erasure.

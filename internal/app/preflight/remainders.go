@@ -40,10 +40,7 @@ func checkRemainders(ctx context.Context, in input, _ *outcome) error {
 			finding.Log(in.Logger, f)
 		}
 	}
-	if len(open) == 0 {
-		return nil
-	}
-	return open
+	return open.orNil()
 }
 
 const erasureUnchecked, deletionUnchecked = "erasure-unchecked", "deletion-unchecked"

@@ -36,8 +36,5 @@ func checkTenantSQL(ctx context.Context, in input, _ *outcome) error {
 		}
 		open = append(open, fmt.Errorf("%s; then add %q to Config.Accept for this upgrade", question, sqlConverted))
 	}
-	if len(open) == 0 {
-		return nil
-	}
-	return open
+	return open.orNil()
 }

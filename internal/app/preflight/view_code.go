@@ -126,7 +126,7 @@ func admitViews(ctx context.Context, in input, subjects []viewcheck.Subject) []v
 			}
 		}
 	}
-	safeHead := in.Shapes().safeHead(ctx, in.Pool, false)
+	safeHead := in.safeHead(ctx, in.Pool, false)
 	return viewcheck.Admit(ctx, viewcheck.Log{Pool: in.Pool, SafeHead: func(context.Context) (eventstore.Position, error) {
 		if len(in.Program.Inline) == 0 || !in.migrated { // only inline views need it, and zero is always safe
 			return eventstore.Position{}, nil
@@ -145,11 +145,11 @@ func explainOtherRows(ctx context.Context, in input, s viewcheck.Subject, verdic
 	if in.accepts(rowsChange, s) {
 		return nil, nil
 	}
-	scopes, err := in.Shapes().Scopes()
+	scopes, err := in.Scopes()
 	if err != nil {
 		return nil, err
 	}
-	converted, err := in.Shapes().Records(in.Pool).NewUpcasts(ctx, scopes, "projection "+s.Ref.Name, s.Types)
+	converted, err := in.Records(in.Pool).NewUpcasts(ctx, scopes, "projection "+s.Ref.Name, s.Types)
 	converted = slices.DeleteFunc(converted, func(name string) bool { return slices.Contains(verdict.Unchanged, name) })
 	if err != nil || len(converted) == 0 {
 		return nil, err

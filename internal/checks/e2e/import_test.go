@@ -20,7 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/ops/letteradmin"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -68,7 +68,7 @@ func TestImportedPayloadsAreCheckedAtTheNextStart(t *testing.T) {
 
 func TestImportedPayloadsAreCheckedForConsumers(t *testing.T) {
 	f := newDeployFixture(t)
-	shapes := preflight.Shapes{Projections: []projection.Definition{fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum })}}
+	shapes := wiring.Program{Async: []projection.Definition{fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum })}}
 	livetest.Check(t, f.checkShapes(shapes))
 	importValues(t, f.store.Public(), "fine", finePaid[paidAmount](), paidAmount{1})
 	if err := f.checkShapes(shapes); !errors.Is(err, daybook.ErrIncompatibleChange) {

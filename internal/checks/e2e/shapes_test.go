@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
@@ -94,13 +95,13 @@ SELECT 1, gen_random_uuid(), 0, 'fine-' || gen_random_uuid(), type, content_type
 }
 
 // checkShapes runs the check of shapes that Migrate runs, without its other checks and without installing anything.
-func (f deployFixture) checkShapes(shapes preflight.Shapes) error {
-	shapes.Logger = f.log.Logger()
-	return shapes.CheckAndRecord(f.Context(), f.pool, shapecheck.Budget{})
+func (f deployFixture) checkShapes(program wiring.Program, allow ...string) error {
+	release := preflight.Release{Program: &program, Settings: preflight.Settings{Logger: f.log.Logger(), AllowDataLoss: allow}}
+	return release.CheckAndRecord(f.Context(), f.pool, shapecheck.Budget{})
 }
 
 func (f deployFixture) check(catalog *eventstore.Catalog, allow ...string) error {
-	return f.checkShapes(preflight.Shapes{Aggregates: map[string]*eventstore.Catalog{f.category: catalog}, AllowDataLoss: allow})
+	return f.checkShapes(wiring.Program{Aggregates: []wiring.Aggregate{{Category: f.category, Events: catalog}}}, allow...)
 }
 
 // deploy expects the shape check to accept catalog, and then appends the events.
@@ -311,7 +312,7 @@ func TestShapesOfConcurrentStartsAreAllRecorded(t *testing.T) {
 
 func checkReader[E any](f deployFixture, opts ...eventstore.TypeOption) error {
 	view := fineTotal(finePaid[E](opts...), func(E) int64 { return 0 })
-	return f.checkShapes(preflight.Shapes{Projections: []projection.Definition{view}})
+	return f.checkShapes(wiring.Program{Async: []projection.Definition{view}})
 }
 
 func TestShapesOfOtherApplicationsAreIndependent(t *testing.T) {

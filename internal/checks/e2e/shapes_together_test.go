@@ -8,7 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/app/preflight"
+	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
@@ -75,7 +75,7 @@ func TestViewsThatAreCheckedTogetherRecordWhatEachWouldAlone(t *testing.T) {
 	f.write(finePaid[paidAs[string]](), paidAs[string]{"card"}, paidAs[string]{"cash"})
 	f.write(apptest.Events, apptest.Shipped{})
 	check := func(views ...projection.Definition) {
-		livetest.Check(t, f.checkShapes(preflight.Shapes{Projections: views}))
+		livetest.Check(t, f.checkShapes(wiring.Program{Async: views}))
 	}
 	records := func() string {
 		return livetest.QueryValue[string](t, f.pool, `
