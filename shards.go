@@ -222,12 +222,8 @@ func (s *Shards) evictOutdated(ctx context.Context, tenant string) error {
 	return nil
 }
 
-// takeMove takes over the App's side of a move. The caller closes the side's pool.
-func (a *App) takeMove(ctx context.Context, tenant string, number int64) (*mover.Side, error) {
-	return a.takeSide(ctx, tenant, number, false)
-}
-
-// takeSide is [App.takeMove]. If the side is the source of a stored move, it refuses the tenant's deletion from now on.
+// takeSide takes over the App's side of a move. If the side is the source of a stored move, it refuses the tenant's
+// deletion from now on. The caller closes the side's pool.
 func (a *App) takeSide(ctx context.Context, tenant string, number int64, source bool) (*mover.Side, error) {
 	store, err := a.openStore(ctx)
 	if err != nil {

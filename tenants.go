@@ -139,12 +139,12 @@ func (t Tenants) adopt(ctx context.Context, name string, old *App) error {
 			return fmt.Errorf("a tenant of this name is placed on shard %q: choose another name", home)
 		}
 	}
-	from, err := old.takeMove(ctx, "", 0)
+	from, err := old.takeSide(ctx, "", 0, false)
 	if err != nil {
 		return fmt.Errorf("the old store: %w", err)
 	}
 	defer from.Pool.Close()
-	to, err := t.app.takeMove(ctx, name, from.Number)
+	to, err := t.app.takeSide(ctx, name, from.Number, false)
 	if err == nil {
 		defer to.Pool.Close()
 		if cfg := &t.app.cfg; cfg.cluster != nil {

@@ -76,12 +76,10 @@ func Current(ctx context.Context) *Hooks {
 
 // ForBus returns a context in which [Current] finds the App that owns bus. It returns ctx if no App owns bus.
 func ForBus(ctx context.Context, bus any) context.Context {
-	for _, a := range openApps() {
-		if a.Bus == bus && a.Hooks != Current(ctx) {
-			env, _ := EnvFrom(ctx)
-			env.Hooks = a.Hooks
-			return WithEnv(ctx, env)
-		}
+	if a := OfBus(bus); a != nil && a.Hooks != Current(ctx) {
+		env, _ := EnvFrom(ctx)
+		env.Hooks = a.Hooks
+		return WithEnv(ctx, env)
 	}
 	return ctx
 }
