@@ -21,15 +21,11 @@ import (
 const TimerWorkers = 2
 
 func (sg *Saga) newTimers() (*timers.Runner, error) {
-	var ahead time.Duration
-	if sg.cfg.Clock != nil { // the claim of a timer hides when its retry is due, and a test must advance its clock that far
-		ahead = -1
-	}
 	return timers.NewRunner(timers.Config{
 		Schema: sg.Store.Schema, Queue: store.TimerQueue(sg.name), Lease: sg.cfg.Lease, Batch: min(sg.cfg.BatchSize, 1000),
 		Workers: TimerWorkers, Retry: sg.policy, Clock: sg.cfg.Clock, Logger: sg.log, Probe: sg.cfg.Probe,
-		Timeout: max(sg.cfg.Timeout, sg.cfg.Lease), Ahead: ahead,
-		Poll: min(sg.cfg.Poll, sg.cfg.Lease/4), // a timer that is claimed early must fire within its lease
+		Timeout: max(sg.cfg.Timeout, sg.cfg.Lease),
+		Poll:    min(sg.cfg.Poll, sg.cfg.Lease/4), // a timer that is claimed early must fire within its lease
 	}, sg.fire)
 }
 

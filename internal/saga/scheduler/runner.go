@@ -98,9 +98,6 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...schedule.Job) (*Runner, e
 		Retry:      retry.Policy{Base: cfg.Poll}, // for database errors; job errors use the job's policy
 		ActiveOnly: true,                         // a draining tenant finishes its firings, and gets no new ones
 	}
-	if cfg.Clock != nil { // the claim of a timer hides when its retry is due, and a test must advance its clock that far
-		tickConfig.Ahead = -1
-	}
 	if r.ticks, err = timers.NewRunner(tickConfig, r.decideDue); err != nil {
 		return nil, fmt.Errorf("schedule: %w", err)
 	}

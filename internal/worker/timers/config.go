@@ -19,10 +19,8 @@ const (
 	defaultPoll    = time.Second
 	minPoll        = time.Millisecond
 	defaultBatch   = 500
-	maxBatch       = 10_000
 	defaultGroup   = 100
 	defaultWorkers = 4
-	maxWorkers     = 1000
 )
 
 // Config configures a [Runner]. Only Queue is required.
@@ -38,7 +36,8 @@ type Config struct {
 	// Poll is how often an idle runner looks for due timers. Default 1 s.
 	Poll time.Duration
 	// Ahead is how early timers are claimed. They wait in memory, so that they fire on time. Default 1.25 × Poll, at
-	// most half of Lease. A negative value turns it off.
+	// most half of Lease. A negative value turns it off. So does Clock by default, because a claim hides when a retry is
+	// due, and a test must advance its clock that far.
 	Ahead time.Duration
 	// Batch is the maximum number of timers per claim. A runner holds at most twice as many. Default 500.
 	Batch int
@@ -75,19 +74,12 @@ const (
 	ProbeHandled = "handled" // after the handler succeeded, before the runner records that
 )
 
-// Validate returns all errors in c, joined.
-func (c Config) Validate() error {
+// validate returns the errors in the settings that derive from those of an application, joined.
+func (c Config) validate() error {
 	var f service.ConfigErrors
-	f.Require(c.Queue != "", "Config.Queue: is empty: name the queue to run")
 	service.InRange(&f, "Config.Lease", c.Lease, minLease, maxLease, defaultLease)
 	service.InRange(&f, "Config.Poll", c.Poll, minPoll, maxLease, defaultPoll)
-	full := c.withDefaults()
-	f.Require(full.Ahead <= full.Lease/2,
-		"Config.Ahead: %v: must be at most half of Config.Lease, which is %v: lower it or Config.Poll, or raise Config.Lease", full.Ahead, full.Lease)
-	service.InRange(&f, "Config.Batch", c.Batch, 1, maxBatch, defaultBatch)
-	service.InRange(&f, "Config.Group", c.Group, 1, maxBatch, defaultGroup)
-	service.InRange(&f, "Config.Workers", c.Workers, 1, maxWorkers, defaultWorkers)
-	service.NonNegative(&f, "Config.Timeout", c.Timeout, full.Lease)
+	service.NonNegative(&f, "Config.Timeout", c.Timeout, cmp.Or(c.Lease, defaultLease))
 	err := c.Retry.Validate()
 	f.Require(err == nil, "Config.Retry: %w", err)
 	return f.Err()
@@ -96,7 +88,7 @@ func (c Config) Validate() error {
 func (c Config) withDefaults() Config {
 	c.Lease = cmp.Or(c.Lease, defaultLease)
 	c.Poll = cmp.Or(c.Poll, defaultPoll)
-	if c.Ahead == 0 {
+	if c.Ahead == 0 && c.Clock == nil {
 		c.Ahead = min(c.Poll+c.Poll/4, c.Lease/2)
 	}
 	c.Ahead = max(c.Ahead, 0)

@@ -19,18 +19,15 @@ func TestConfigReportsAllErrors(t *testing.T) {
 		}
 	}
 	_, err := timers.NewRunner(timers.Config{
-		Lease: time.Millisecond, Poll: -1, Ahead: time.Hour, Batch: -1, Group: 1 << 20, Workers: -1, Timeout: -1, Retry: retry.Policy{Base: -1},
-	}, nil)
+		Lease: time.Millisecond, Poll: -1, Timeout: -1, Retry: retry.Policy{Base: -1},
+	}, handle)
 	if err == nil {
 		t.Fatal("NewRunner accepted an invalid Config")
 	}
-	for _, field := range []string{"Queue", "Lease", "Poll", "Ahead", "Batch", "Group", "Workers", "Timeout", "Retry"} {
+	for _, field := range []string{"Lease", "Poll", "Timeout", "Retry"} {
 		if strings.Count(err.Error(), "Config."+field+": ") != 1 {
 			t.Errorf("Config.%s is not named once in:\n%v", field, err)
 		}
-	}
-	if !strings.Contains(err.Error(), "the handler is nil") {
-		t.Errorf("got %v, want an error about the nil handler", err)
 	}
 }
 

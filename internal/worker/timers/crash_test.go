@@ -153,9 +153,6 @@ func TestRunnerRestarts(t *testing.T) {
 			}
 		})
 		eventually(t, "the due timer has fired and the later ones are held", func() bool { return count(t, pool, "fired") == i+1 && runner.Status().Held == i+1 })
-		if err := runner.Run(ctx, pool); err == nil {
-			t.Error("a second concurrent Run succeeded")
-		}
 		cancel()
 		done.Wait()
 		if s := runner.Status(); s.Held != 0 || s.Handling != 0 || s.State != timers.Stopped {

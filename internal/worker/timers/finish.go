@@ -27,7 +27,7 @@ func Finish(b *pgx.Batch, schema string, timers []Timer) *pgx.QueuedQuery {
 type Failure struct {
 	Timer
 	After time.Duration // the delay before the next attempt
-	Err   error         // its text is stored; may be nil
+	Err   error         // its text is stored
 }
 
 // Retry queues a statement that releases timers, counts a failed attempt and delays the next one. A late handler can no
@@ -38,9 +38,7 @@ func Retry(b *pgx.Batch, schema string, now *time.Time, failures []Failure) *pgx
 	for i, f := range failures {
 		list[i] = f.Timer
 		after[i] = f.After.Truncate(time.Microsecond)
-		if f.Err != nil {
-			texts[i] = retry.StorableText(f.Err.Error())
-		}
+		texts[i] = retry.StorableText(f.Err.Error())
 	}
 	k := keyColumnsOf(list)
 	return b.Queue(pgsql.Expand(retrySQL, schema), k.queues, k.names, k.ids, k.tokens, truncateMicros(now), after, texts)

@@ -2,12 +2,10 @@ package timers
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -40,7 +38,6 @@ type Runner struct {
 	handle          Handler
 	log             *slog.Logger
 	guard           service.Guard[*call]
-	running         atomic.Bool
 	failures, hangs report.Tracker
 
 	wakeClaim    chan struct{} // there may be timers to claim
@@ -70,11 +67,7 @@ type session struct {
 
 // NewRunner validates cfg and returns a Runner. It does not access the database.
 func NewRunner(cfg Config, handle Handler) (*Runner, error) {
-	err := cfg.Validate()
-	if handle == nil {
-		err = errors.Join(err, errors.New("the handler is nil"))
-	}
-	if err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("timers: new runner: %w", err)
 	}
 	cfg = cfg.withDefaults()
@@ -99,7 +92,7 @@ func (r *Runner) NeedsWake(d time.Duration) bool {
 // Run claims and handles timers on the pool db until ctx ends. It waits out database outages.
 //
 // Shutdown takes at most two seconds: calls get one second before their contexts end, and unfinished timers are
-// released. The error is a [*ShutdownError] if a call has not returned by then.
+// released. The error names the timers of calls that have not returned by then.
 func (r *Runner) Run(ctx context.Context, db DB) error { return r.runOn(ctx, db, db, nil) }
 
 // RunShared is [Runner.Run] on the reserved connections of pool.
@@ -110,10 +103,6 @@ func (r *Runner) RunShared(ctx context.Context, pool *service.Pool) error {
 }
 
 func (r *Runner) runOn(ctx context.Context, claims, leases DB, latency *pgsql.Latency) error {
-	if !r.running.CompareAndSwap(false, true) {
-		return errors.New("timers: run: the runner is already running: call Run once, or create another runner")
-	}
-	defer r.running.Store(false)
 	workCtx, cancelWork := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelWork()
 	s := &session{claims, leases, latency, ctx, workCtx}
@@ -159,7 +148,7 @@ func (r *Runner) shutDown(s *session) error {
 	r.mu.Unlock()
 	r.release(s, left, hung)
 	if len(hanging) > 0 {
-		return &ShutdownError{Timers: hanging}
+		return fmt.Errorf("timers: run: the handlers of %s did not return in time", formatNames(hanging))
 	}
 	return nil
 }

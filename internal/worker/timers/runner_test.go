@@ -161,9 +161,8 @@ func TestHungHandlerDoesNotBlockOthers(t *testing.T) {
 			eventually(t, "the hung timer's lease is renewed", func() bool {
 				return queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers`).After(first)
 			})
-			var late *timers.ShutdownError
-			if err := r.stop(); !errors.As(err, &late) || !slices.Contains(late.Timers, "50-hangs") {
-				t.Errorf("Run returned %v, want a ShutdownError for 50-hangs", err)
+			if err := r.stop(); err == nil || !strings.Contains(err.Error(), `"50-hangs"`) {
+				t.Errorf("Run returned %v, want an error that names 50-hangs", err)
 			}
 			if owner := queryValue[string](t, pool, `SELECT owner FROM daybook.timers`); owner != "" {
 				t.Errorf("the hung timer is owned by %q, want it released", owner)

@@ -103,15 +103,6 @@ func (r *Runner) report() report.Worker {
 	return r.hangs.Fill(w)
 }
 
-// ShutdownError names the timers whose handlers did not return in time. The timers were released, so those handlers
-// cannot finish them.
-type ShutdownError struct{ Timers []string }
-
-// Error names the first few timers.
-func (e *ShutdownError) Error() string {
-	return fmt.Sprintf("timers: run: the handlers of %s did not return in time", formatNames(e.Timers))
-}
-
 // formatNames quotes the first few names and counts the rest.
 func formatNames(names []string) string {
 	const maxNames = 5

@@ -6,9 +6,7 @@ import (
 	"hash/fnv"
 	"math/bits"
 	"slices"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
 
@@ -38,8 +36,7 @@ type Timer struct {
 
 // Setting describes a timer for [Set].
 type Setting struct {
-	// Queue and Name identify the timer. They must be valid UTF-8 without NUL, and at most 2,000 bytes together. Name
-	// must not begin with U+10FFFF.
+	// Queue and Name identify the timer. They must be valid UTF-8 without NUL, and at most 2,000 bytes together.
 	Queue, Name string
 	// Tenant owns the timer; see [Park]. A store without tenants ignores it.
 	Tenant string
@@ -148,24 +145,10 @@ type Range struct{ First, End string }
 // Named selects one name.
 func Named(name string) Range { return Range{name, name + "\x01"} }
 
-// Prefix selects the names that begin with prefix.
-func Prefix(prefix string) Range { return Range{prefix, prefixEnd(prefix)} }
-
-// prefixEnd returns the smallest name above all names that begin with prefix. Names compare by bytes, which in UTF-8 is
-// the order of code points.
-func prefixEnd(prefix string) string {
-	for prefix != "" {
-		r, size := utf8.DecodeLastRuneInString(prefix)
-		prefix = prefix[:len(prefix)-size]
-		if r == utf8.MaxRune {
-			continue
-		}
-		if r++; r >= 0xD800 && r <= 0xDFFF { // surrogates are invalid in UTF-8
-			r = 0xE000
-		}
-		return prefix + string(r)
-	}
-	return strings.Repeat(string(utf8.MaxRune), 8) // no name may begin with U+10FFFF
+// Prefix selects the names that begin with prefix, which ends in a printable ASCII character. Names compare by bytes.
+func Prefix(prefix string) Range {
+	last := len(prefix) - 1
+	return Range{prefix, prefix[:last] + string(rune(prefix[last]+1))}
 }
 
 // CancelRanges queues the removal of timers, like [Cancel]. It sorts ranges, so that rows are locked in name order.
