@@ -87,11 +87,9 @@ func (r *Runner) localSchedules(ctx context.Context, served []string) []localSch
 			continue
 		}
 		w.refreshTenants(ctx, r, served)
-		w.mu.Lock()
 		for tenant := range w.tenants {
 			all = append(all, localSchedule{key{w.Name, tenant}, w})
 		}
-		w.mu.Unlock()
 	}
 	slices.SortFunc(all, func(a, b localSchedule) int { return a.compare(b.key) })
 	return all
@@ -137,13 +135,10 @@ func (r *Runner) markSeen(ctx context.Context) error {
 	for _, w := range r.jobs {
 		tenants := []string{""}
 		if w.Tenants != nil || w.EveryTenant {
-			w.mu.Lock()
-			known := w.tenants != nil
-			tenants = slices.AppendSeq([]string{}, maps.Keys(w.tenants))
-			w.mu.Unlock()
-			if !known {
+			if w.tenants == nil {
 				continue
 			}
+			tenants = slices.AppendSeq([]string{}, maps.Keys(w.tenants))
 		}
 		b.Queue(r.sql(unlistSQL), w.Name, tenants)
 		b.Queue(r.sql(seenSQL), w.Name, r.cfg.now())
