@@ -144,8 +144,6 @@ func (s session) plan(ctx context.Context, r Request) (Plan, error) {
 		err = s.planResume(j, &p)
 	case Remove:
 		err = s.planRemove(j, &p)
-	default:
-		err = validate.Invalid("Verb", r.Verb, "is not known", "use run, pause, resume or remove")
 	}
 	p.State = fmt.Sprint(j.actions, " ", p.State, " ", p.Risk)
 	return p, err
@@ -231,6 +229,15 @@ func (a Admin) read(ctx context.Context, f func(session) error) error {
 		return err
 	}
 	return bulk.Tx{ReadOnly: true, LockTimeout: lockTimeout}.Run(ctx, a.DB, func(tx pgx.Tx) error { return f(session{tx, a.Schema}) })
+}
+
+// collect reads the rows of one query in a transaction of its own.
+func collect[T any](ctx context.Context, a Admin, targets func(*T) []any, sql string, args ...any) (list []T, err error) {
+	err = a.read(ctx, func(s session) (err error) {
+		list, err = bulk.Collect(s.query(ctx, sql, args...), targets)
+		return err
+	})
+	return list, err
 }
 
 func (s session) exec(ctx context.Context, sql string, args ...any) error {

@@ -141,14 +141,9 @@ type Paused struct {
 
 // Pauses returns the pauses of a job, or of all jobs: first those of whole jobs, and then the oldest. With a tenant, it
 // leaves out the pauses of other single tenants.
-func (a Admin) Pauses(ctx context.Context, job, tenant string, limit int) (pauses []Paused, err error) {
-	err = a.read(ctx, func(s session) (err error) {
-		pauses, err = bulk.Collect(s.query(ctx, pausesSQL, job, tenant, limit), func(p *Paused) []any {
-			return []any{&p.Job, &p.Tenant, &p.Since, &p.Actor, &p.Reason}
-		})
-		return err
-	})
-	return pauses, err
+func (a Admin) Pauses(ctx context.Context, job, tenant string, limit int) ([]Paused, error) {
+	targets := func(p *Paused) []any { return []any{&p.Job, &p.Tenant, &p.Since, &p.Actor, &p.Reason} }
+	return collect(ctx, a, targets, pausesSQL, job, tenant, limit)
 }
 
 const pausesSQL = `

@@ -176,12 +176,8 @@ func reportedQueues(processes []report.Process) map[string]bool {
 }
 
 // Runs returns the latest runs of a job, or of one of its tenants.
-func (a Admin) Runs(ctx context.Context, job, tenant string, limit int) (runs []Run, err error) {
-	err = a.read(ctx, func(s session) (err error) {
-		runs, err = bulk.Collect(s.query(ctx, runsSQL, job, tenant, limit), (*Run).targets)
-		return err
-	})
-	return runs, err
+func (a Admin) Runs(ctx context.Context, job, tenant string, limit int) ([]Run, error) {
+	return collect(ctx, a, (*Run).targets, runsSQL, job, tenant, limit)
 }
 
 const runsSQL = `
@@ -204,17 +200,14 @@ type Action struct {
 
 // History returns the latest actions on a job, or on all jobs, newest first. With a tenant, it leaves out the actions
 // on other single tenants.
-func (a Admin) History(ctx context.Context, job, tenant string, limit int) (actions []Action, err error) {
+func (a Admin) History(ctx context.Context, job, tenant string, limit int) ([]Action, error) {
 	if err := checkNames(job, tenant); err != nil {
 		return nil, err
 	}
-	err = a.read(ctx, func(s session) (err error) {
-		actions, err = bulk.Collect(s.query(ctx, historySQL, job, tenant, limit), func(x *Action) []any {
-			return []any{&x.Job, &x.Tenant, &x.Action, &x.Actor, &x.Reason, &x.At, &x.Result}
-		})
-		return err
-	})
-	return actions, err
+	targets := func(x *Action) []any {
+		return []any{&x.Job, &x.Tenant, &x.Action, &x.Actor, &x.Reason, &x.At, &x.Result}
+	}
+	return collect(ctx, a, targets, historySQL, job, tenant, limit)
 }
 
 const historySQL = `
