@@ -179,45 +179,40 @@ func (r *inspection) restrictRemedy(p *Problem) {
 }
 
 func (r *inspection) step(name string) *flow.Step {
-	for n := range r.progress.Steps {
-		if r.progress.Steps[n].Name == name && name != "" {
-			return &r.progress.Steps[n]
-		}
-	}
-	return nil
+	return (&flow.Instance{Steps: r.progress.Steps}).Step(name)
 }
 
 // deadLetterProblems reports the dead letters of the saga's consumers and of the relay that block the instance.
 func (r *inspection) deadLetterProblems() []Problem {
 	var all []Problem
-	show := func(id fmt.Stringer) []string {
-		return []string{r.storeCommand("daybook deadletter show %s", id), r.storeCommand("daybook deadletter redrive %s", id)}
-	}
 	for _, l := range r.deadLetters {
-		if !l.blocks {
-			continue
+		if l.blocks {
+			text := fmt.Sprintf("%s could not be processed by %s and is dead letter %s: %s", sanitize(l.Type, 100), sanitize(l.Consumer, 100), l.ID, sanitize(l.Error, 300))
+			all = append(all, r.letterProblem(l.LetterInfo, "", text))
 		}
-		p := Problem{
-			Reason: ReasonDeadLetter, Since: l.FailedAt, Remedy: "remove the cause and redrive the dead letter", Commands: show(l.ID), Letter: l.ID,
-			Text: fmt.Sprintf("%s could not be processed by %s and is dead letter %s: %s", sanitize(l.Type, 100), sanitize(l.Consumer, 100), l.ID, sanitize(l.Error, 300)),
-		}
-		if l.State == "retrying" {
-			p.Reason, p.Remedy = ReasonRetrying, "wait, or redrive the dead letter now"
-		}
-		all = append(all, p)
 	}
 	if r.ended() {
 		return all
 	}
 	for _, c := range r.commands {
 		if c.blockedAtRelay() {
-			all = append(all, Problem{
-				Reason: ReasonDeadLetter, Step: c.Step, Since: c.sent(), Remedy: "remove the cause and redrive the dead letter", Commands: show(c.Letter),
-				Letter: c.Letter, Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.whereText(r.now)),
-			})
+			text := fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.whereText(r.now))
+			all = append(all, r.letterProblem(LetterInfo{ID: c.Letter, FailedAt: c.sent()}, c.Step, text))
 		}
 	}
 	return all
+}
+
+// letterProblem returns the problem that a dead letter causes, with its remedy.
+func (r *inspection) letterProblem(l LetterInfo, step, text string) Problem {
+	p := Problem{
+		Reason: ReasonDeadLetter, Step: step, Text: text, Since: l.FailedAt, Letter: l.ID, Remedy: "remove the cause and redrive the dead letter",
+		Commands: []string{r.storeCommand("daybook deadletter show %s", l.ID), r.storeCommand("daybook deadletter redrive %s", l.ID)},
+	}
+	if l.State == "retrying" {
+		p.Reason, p.Remedy = ReasonRetrying, "wait, or redrive the dead letter now"
+	}
+	return p
 }
 
 // retries reports the steps that have failed and are retried automatically.

@@ -148,17 +148,9 @@ func (r *inspection) heldTimer(t TimerInfo) []Problem {
 		return nil
 	}
 	l := r.allDeadLetters[n]
-	p := Problem{
-		Reason: ReasonDeadLetter, Step: timerStep(t.Name), Since: l.FailedAt, Letter: l.ID, Remedy: "remove the cause and redrive the dead letter",
-		Text: fmt.Sprintf("timer %s waits for an earlier event, which dead letter %s (%s) holds up: %s",
-			sanitize(t.Name, 100), l.ID, sanitize(l.Type, 100), sanitize(l.Error, 300)),
-		Commands: []string{r.storeCommand("daybook deadletter show %s", l.ID), r.storeCommand("daybook deadletter redrive %s", l.ID)},
-	}
-	if l.State == "retrying" {
-		p.Reason = ReasonRetrying
-		p.Remedy = "wait, or redrive the dead letter now"
-	}
-	return []Problem{p}
+	text := fmt.Sprintf("timer %s waits for an earlier event, which dead letter %s (%s) holds up: %s",
+		sanitize(t.Name, 100), l.ID, sanitize(l.Type, 100), sanitize(l.Error, 300))
+	return []Problem{r.letterProblem(l.LetterInfo, timerStep(t.Name), text)}
 }
 
 // exhaustedTimer reports a timer that has used up its attempts, if the instance is not already marked as stuck because

@@ -76,9 +76,6 @@ func (internals) Summarize(ctx context.Context, db DB, saga string, keys []strin
 	if err := checkNames(saga, keys...); err != nil {
 		return nil, err
 	}
-	if len(runs) != len(keys) {
-		return nil, check.Invalid("runs", len(runs), "are not as many as the keys", "give one run for each key")
-	}
 	o := applyOptions(options)
 	return read(ctx, db, &o, "summarize", func(tx pgx.Tx) ([]Summary, error) {
 		common, err := o.inspect(ctx, tx, saga)
