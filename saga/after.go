@@ -2,7 +2,6 @@ package saga
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -214,9 +213,6 @@ func (m *afterMachine) prepare(ctx context.Context, prep flow.Preparer, ref flow
 }
 
 func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
-	if in.Event == nil {
-		return nil, flow.Effects{}, errors.New("saga: begin: there is no event")
-	}
 	d, err := m.prepare(ctx, prep, ref, in)
 	if err != nil {
 		return nil, flow.Effects{}, err
@@ -332,9 +328,6 @@ func (m *afterMachine) end(r *recorder, text string) {
 }
 
 func (m *afterMachine) onAction(r *recorder, s *flow.Step) error {
-	if err := r.checkAudit(); err != nil {
-		return err
-	}
 	if r.i.State.Over() {
 		return r.actionError("", "the instance has ended", "no action is needed")
 	}

@@ -29,7 +29,7 @@ func (r *recorder) prepareCall(c *flow.Command, call *callPlan, state any, keyIn
 	if err := r.prepare(c, "", request); err != nil {
 		return "", err
 	}
-	key, _ := flow.SplitCallTarget(c.Target)
+	key, _ := flow.SplitItem(c.Target)
 	if c.Direction == flow.Undo {
 		return callName + " that undoes key " + key, nil
 	}

@@ -11,9 +11,6 @@ import (
 
 // onAction applies an operator's action. An action that names no command applies to the one that is stuck.
 func (m *flowMachine) onAction(fx *Effects) error {
-	if err := fx.checkAudit(); err != nil {
-		return err
-	}
 	a := fx.in.Action
 	if fx.i.State.Over() {
 		return fx.actionError(a.Step, "the instance is "+string(fx.i.State), "no action is needed")

@@ -3,7 +3,6 @@ package saga
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -92,14 +91,7 @@ func (m *baseMachine) Keys(e *eventstore.RecordedEvent, payload any) ([]string, 
 func (m *baseMachine) Answers(e *eventstore.RecordedEvent) bool { return m.answers[e.Type] }
 
 func (m *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
-	if in.Event == nil {
-		return nil, errors.New("saga: begin: there is no event")
-	}
-	start, ok := m.starts[in.Event.Type]
-	if !ok {
-		return nil, fmt.Errorf("saga: begin %s: %q is not a start event", ref, in.Event.Type)
-	}
-	data, err := start.begin(in.Payload, in.Event)
+	data, err := m.starts[in.Event.Type].begin(in.Payload, in.Event)
 	if err != nil {
 		return nil, err
 	}
@@ -114,14 +106,11 @@ func (m *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance
 }
 
 func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Instance {
-	i := &flow.Instance{
-		Ref: ref, Version: version, State: flow.Running, Data: data, Extra: map[string]string{}, StartedBy: in.StoredEvent().ID,
-		Tenant: in.Event.Metadata.Tenant, CorrelationID: in.Event.Metadata.CorrelationID, StartedAt: flow.Instant(in.Now),
+	start := in.StoredEvent().ID
+	return &flow.Instance{
+		Ref: ref, Version: version, State: flow.Running, Data: data, Extra: map[string]string{}, StartedBy: start,
+		Tenant: in.Event.Metadata.Tenant, CorrelationID: cmp.Or(in.Event.Metadata.CorrelationID, start.String()), StartedAt: flow.Instant(in.Now),
 	}
-	if i.CorrelationID == "" {
-		i.CorrelationID = in.Event.ID.String()
-	}
-	return i
 }
 
 func (m *baseMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {

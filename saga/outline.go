@@ -9,19 +9,6 @@ import (
 	"github.com/daybook-go/daybook/internal/saga/flow"
 )
 
-// outlineOf describes a valid machine. It returns the zero value for nil.
-func outlineOf(machine flow.Machine) flow.Outline {
-	switch m := machine.(type) {
-	case *processMachine:
-		return m.outline(m.outlineSteps())
-	case *flowMachine:
-		return m.outline(m.outlineSteps())
-	case *afterMachine:
-		return m.outline(m.outlineSteps())
-	}
-	return flow.Outline{}
-}
-
 func (m *baseMachine) outline(steps []flow.OutlineStep) flow.Outline {
 	return flow.Outline{Saga: m.name, Version: m.version, Kind: m.kind, StartsOn: slices.Sorted(maps.Keys(m.starts)), Steps: steps}
 }

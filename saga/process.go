@@ -78,7 +78,7 @@ type starter[S any] struct {
 	source flow.KeySource
 	key    *untypedKey // nil to use the ID of the event's stream
 	second secondStart
-	begin  func(any, *eventstore.RecordedEvent) (S, error)
+	begin  eventReader[S]
 }
 
 // StartOn starts an instance for the stream of an event of type E. The function begin returns its initial state. The
@@ -89,17 +89,7 @@ type starter[S any] struct {
 // drops it. After the run ends, the next start event begins a new run with a new state, and the old history is retained.
 // The same event never starts two runs.
 func StartOn[S, E any](begin func(Event[E]) S) Start[S] {
-	s := starter[S]{event: reflect.TypeFor[E](), source: flow.KeyFromStream}
-	if begin != nil {
-		s.begin = func(payload any, r *eventstore.RecordedEvent) (S, error) {
-			e, err := typedEvent[E](payload, r)
-			if err != nil {
-				var none S
-				return none, err
-			}
-			return begin(e), nil
-		}
-	}
+	s := starter[S]{event: reflect.TypeFor[E](), source: flow.KeyFromStream, begin: readEvent(begin)}
 	return Start[S]{on: []starter[S]{s}}
 }
 

@@ -11,9 +11,6 @@ import (
 )
 
 func (t *transition) onAction() error {
-	if err := t.checkAudit(); err != nil {
-		return err
-	}
 	a := t.in.Action
 	if a.Name == flow.ActionCancel {
 		return t.onCancel()

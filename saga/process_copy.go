@@ -27,8 +27,5 @@ func (m *baseMachine) copyState(state any) (any, error) {
 		return nil, err
 	}
 	copied, _, err := stored.DecodeState(m.state, stored.ContentType(m.state), data)
-	if err != nil {
-		return nil, err
-	}
-	return copied, nil
+	return copied, err
 }

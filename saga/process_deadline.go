@@ -63,7 +63,7 @@ func (t *transition) describeDeadline(step *stepPlan) string {
 // completes it, even if the instance is stuck by then.
 func (t *transition) retryOverdue(step *stepPlan, s *flow.Step) {
 	keepKey(s)
-	if t.mayRetry(step, s.Attempts) {
+	if t.hasAttempts(step.retry, s.Attempts) {
 		t.scheduleRetry(step, s)
 		return
 	}

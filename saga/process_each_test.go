@@ -115,7 +115,7 @@ func TestCallGetsItsItem(t *testing.T) {
 	d.act(flow.ActionCancel, "")
 	for _, c := range d.sent {
 		n := slices.IndexFunc(d.parts.Calls, func(call flow.Call) bool { return call.Type == c.Type })
-		key, item := flow.SplitCallTarget(c.Target)
+		key, item := flow.SplitItem(c.Target)
 		if _, err := d.parts.Calls[n].Run(t.Context(), basket{}, uuid.MustParse(key), c.Undoes, item); err != nil {
 			t.Fatal(err)
 		}

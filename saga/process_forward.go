@@ -258,7 +258,7 @@ func (t *transition) fail(step *stepPlan, s *flow.Step, text string) error {
 	}
 	s.Attempts += t.attemptsUsed()
 	s.Text = text
-	if !t.mayRetry(step, s.Attempts) {
+	if !t.hasAttempts(step.retry, s.Attempts) {
 		if s.Attempts > 1 {
 			// Package flow decodes this stored text.
 			text = fmt.Sprintf("failed %d times, at last: %s", s.Attempts, text)
@@ -296,7 +296,7 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 	}
 	switch {
 	case step.undo.isSet():
-	case step.pivot && step.nothingToUndo == "" && !(s.Call && t.mayRetry(step, s.Attempts+t.attemptsUsed())):
+	case step.pivot && step.nothingToUndo == "" && !(s.Call && t.hasAttempts(step.retry, s.Attempts+t.attemptsUsed())):
 		// Only an operator can find out the outcome, which decides between continuing and compensating.
 		t.reportEnd(s, t.failure(), text)
 		s.State = flow.Refused
@@ -309,7 +309,7 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 		return t.fail(step, s, text)
 	}
 	s.Attempts += t.attemptsUsed()
-	s.Again = t.mayRetry(step, s.Attempts)
+	s.Again = t.hasAttempts(step.retry, s.Attempts)
 	t.note("failed", step.name, text)
 	if s.Again {
 		return t.sendUndo(step, s, true)

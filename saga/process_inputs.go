@@ -306,7 +306,7 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 		t.retryOverdue(step, s)
 		return nil
 	}
-	if s.Again = t.mayRetry(step, s.Attempts); !s.Again {
+	if s.Again = t.hasAttempts(step.retry, s.Attempts); !s.Again {
 		t.reportEnd(s, flow.StepTimedOut, text)
 		t.i.Extra[reasonExtra+step.name] = flow.ReplyOverdue
 	}

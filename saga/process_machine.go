@@ -58,11 +58,6 @@ type stepPlan struct {
 	optional          bool
 }
 
-// mayRetry reports whether the input allows another attempt of a step that has failed the given number of times.
-func (t *transition) mayRetry(step *stepPlan, attempts int) bool {
-	return t.hasAttempts(step.retry, attempts)
-}
-
 type commandPlan struct {
 	name   string // the name of the Go type, for display
 	build  func(state any, item string) (to string, payload any)

@@ -39,7 +39,6 @@ func (q *sequence) progress(i *flow.Instance, timers map[string]time.Time) []Ste
 	return steps
 }
 
-// skip marks a step as skipped, with all that is inside it.
 // Describe returns why an instance compensates, and the progress of its steps.
 func (m *processMachine) Describe(i *flow.Instance, timers map[string]time.Time) (Cause, []StepProgress) {
 	return causeOf(flow.BlameOf(i.State, i.Extra), flow.NestingOf(i.Extra)), m.root.progress(i, timers)
@@ -50,6 +49,7 @@ func (m *baseMachine) Describe(i *flow.Instance, _ map[string]time.Time) (Cause,
 	return causeOf(flow.BlameOf(i.State, i.Extra), flow.NestingOf(i.Extra)), flowProgress(i)
 }
 
+// skip marks a step as skipped, with all that is inside it.
 func skip(p *StepProgress) {
 	p.Status = Skipped
 	for n := range p.Items {

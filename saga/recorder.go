@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -29,9 +28,6 @@ type recorder struct {
 }
 
 func newRecorder(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {
-	if i.Extra == nil {
-		i.Extra = map[string]string{}
-	}
 	return &recorder{ctx: ctx, prep: prep, i: i, in: in, now: flow.Instant(in.Now), over: i.State.Over()}
 }
 
@@ -174,14 +170,6 @@ func (r *recorder) actionError(step, reason, remedy string) error {
 	return &ActionError{
 		Action: r.in.Action.Name, Saga: r.i.Saga, Key: r.i.Key, Run: r.i.Run, Step: step, Reason: reason, Remedy: remedy,
 	}
-}
-
-// checkAudit rejects an action that lacks an actor or a reason.
-func (r *recorder) checkAudit() error {
-	if strings.TrimSpace(r.in.Action.Actor) == "" || strings.TrimSpace(r.in.Action.Reason) == "" {
-		return r.actionError("", "the actor or the reason is missing", "provide both")
-	}
-	return nil
 }
 
 func (r *recorder) noteAction(step, text string) { r.note("action", step, r.in.Action.Name+": "+text) }

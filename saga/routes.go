@@ -15,6 +15,8 @@ type routeCollector interface {
 	collectRoutes()
 	routing() flow.Routing
 	startQuestions() []flow.Question
+	outline([]flow.OutlineStep) flow.Outline
+	outlineSteps() []flow.OutlineStep
 }
 
 func (m *baseMachine) routing() flow.Routing {

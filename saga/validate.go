@@ -52,14 +52,14 @@ func (c *validator) definition(parts flow.Parts, diagram func() string) *definit
 		parts.Routing = m.routing()
 		c.asked = append(c.asked, m.startQuestions()...)
 		c.asked = append(c.asked, earlierQuestions(parts.Routing)...)
+		if len(c.errs) == 0 {
+			parts.Outline = m.outline(m.outlineSteps())
+		}
 	}
 	if process, ok := parts.Machine.(*processMachine); ok {
 		parts.PathOf = process.pathOf
 	}
 	parts.Questions = c.asked
-	if len(c.errs) == 0 {
-		parts.Outline = outlineOf(parts.Machine)
-	}
 	return &definition{name: c.saga, version: c.version, Parts: parts, Err: errors.Join(c.errs...), diagram: diagram}
 }
 

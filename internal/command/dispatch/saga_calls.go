@@ -46,7 +46,7 @@ func adaptReceiver(to *stage.Destination, call flow.Call) error {
 	}
 	name := to.Name
 	to.Name = func(target string, payload any) (_ string, err error) {
-		_, item := flow.SplitCallTarget(target)
+		_, item := flow.SplitItem(target)
 		if call.Argument != nil {
 			if payload, item, err = call.Argument(payload, item); err != nil {
 				return "", err
@@ -59,7 +59,7 @@ func adaptReceiver(to *stage.Destination, call flow.Call) error {
 
 func callHandler(call flow.Call) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-		keyText, item := flow.SplitCallTarget(c.Target)
+		keyText, item := flow.SplitItem(c.Target)
 		key, err := uuid.Parse(keyText)
 		if err != nil || c.Scope != sagaScope(call.Saga) {
 			return bus.Reply{}, &bus.InvalidCommandError{Type: c.Type, ID: c.ID, Err: fmt.Errorf("only saga %q may send it", call.Saga)}

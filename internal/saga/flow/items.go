@@ -27,16 +27,10 @@ func SplitItem(name string) (step, item string) {
 	return step, item
 }
 
-// CallTarget returns the target of a call's command: its idempotency key, and its item if it has one.
+// CallTarget returns the target of a call's command: its idempotency key, and its item if it has one. [SplitItem] reverses it.
 func CallTarget(key, item string) string {
 	if item == "" {
 		return key
 	}
 	return key + itemSeparator + item
-}
-
-// SplitCallTarget reverses [CallTarget].
-func SplitCallTarget(target string) (key, item string) {
-	key, item, _ = strings.Cut(target, itemSeparator)
-	return key, item
 }

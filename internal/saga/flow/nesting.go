@@ -82,14 +82,7 @@ func NestingOf(extra map[string]string) Nesting {
 }
 
 // HasKey reports whether a declared step is inside a saga.Child, at any depth.
-func (n Nesting) HasKey(step string) bool {
-	for e := n[step]; e.Step != ""; e = n[e.Step] {
-		if e.PerItem {
-			return true
-		}
-	}
-	return false
-}
+func (n Nesting) HasKey(step string) bool { return n.ChildStep(step) != "" }
 
 // Split returns the parts of a stored name: the declared step, the escaped key of the saga.Child around it, and the item
 // of the step's own Each. The item of a saga.Child is the escaped key of one of its children.
