@@ -3,9 +3,7 @@ package sagatest
 import (
 	"context"
 	"errors"
-	"reflect"
 	"slices"
-	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -15,46 +13,25 @@ import (
 	"github.com/daybook-go/daybook/internal/command/dispatch"
 	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/saga/flow"
-	"github.com/daybook-go/daybook/internal/saga/runtime"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/store"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 
 // faultySender is a [sagamanager.Sender] that duplicates or withholds commands, as the run's disturbance requires.
+// It is no [flow.StoreIdentifier], so the IDs of commands have no salt and are known in advance.
 type faultySender struct {
-	r     *crashRun
-	inner atomic.Pointer[dispatch.SagaSender] // of the current manager process
+	sagamanager.Sender
+	r *crashRun
 }
 
-var (
-	_ sagamanager.Sender    = (*faultySender)(nil)
-	_ runtime.StagingSender = (*faultySender)(nil)
-	_ runtime.StagingSender = (*dispatch.SagaSender)(nil)
-)
-
-func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }
-
-func (fs *faultySender) Staging() *staging.Executor { return fs.inner.Load().Staging() }
-
-func (fs *faultySender) Undeclared() map[reflect.Type]string { return fs.inner.Load().Undeclared() }
-
-func (fs *faultySender) ResultOf(payload reflect.Type) reflect.Type {
-	return fs.inner.Load().ResultOf(payload)
-}
-
-func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
-	return fs.inner.Load().Prepare(ctx, to, payload)
-}
-
-func (fs *faultySender) Replies(name string) (sagamanager.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
-	source, decode, err := fs.inner.Load().Replies(name)
+func (fs faultySender) Replies(name string) (sagamanager.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
+	source, decode, err := fs.Sender.Replies(name)
 	return fs.r.delaySource(source, repliesConsumer), decode, err
 }
 
-func (fs *faultySender) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []eventstore.Metadata, list []flow.Command) error {
+func (fs faultySender) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []eventstore.Metadata, list []flow.Command) error {
 	d := fs.r.fault
 	var sent []flow.Command
 	var sentMeta []eventstore.Metadata
@@ -70,7 +47,7 @@ func (fs *faultySender) Enqueue(ctx context.Context, tx pgx.Tx, name string, met
 	if len(sent) == 0 {
 		return nil
 	}
-	return fs.inner.Load().Enqueue(ctx, tx, name, sentMeta, sent)
+	return fs.Sender.Enqueue(ctx, tx, name, sentMeta, sent)
 }
 
 // The two consumers of a saga.
@@ -160,7 +137,7 @@ func (r *crashRun) redeliverCommands(ctx context.Context) {
 	})
 	r.must("read the commands", err)
 	err = pgx.BeginFunc(ctx, r.world.Pool, func(tx pgx.Tx) error {
-		return r.sender.inner.Load().Enqueue(ctx, tx, r.def.Name(), make([]eventstore.Metadata, len(list)), list)
+		return dispatch.ForSagas(r.managerBus.Load(), r.store.Outbox()).Enqueue(ctx, tx, r.def.Name(), make([]eventstore.Metadata, len(list)), list)
 	})
 	r.must("send the commands again", err)
 	r.store.Wake()

@@ -63,8 +63,7 @@ type crashRun struct {
 	cancels         map[string]func() // by process name; each kills its process
 	commandsStarted int
 	deadlineSteps   map[string]bool // the steps that have a deadline
-	sender          *faultySender
-	commandPoints   []string // the crash points of commands
+	commandPoints   []string        // the crash points of commands
 }
 
 func newCrashRun(t testing.TB, def saga.Definition, s Crashes, d disturbance) *crashRun {
@@ -99,7 +98,6 @@ func (r *crashRun) run() result {
 	r.parts, err = flow.PartsOf(r.def)
 	r.must("define the saga", err)
 	r.must("install the saga", sagamanager.Install(ctx, r.world.Pool, r.def))
-	r.sender = &faultySender{r: r}
 
 	early := r.fault.cancelAt == atStart || r.fault.waitFault == answerEarly
 	if early {
@@ -182,31 +180,24 @@ func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	r.managerBus.Store(b)
-	r.sender.inner.Store(dispatch.ForSagas(b, r.store.Outbox()))
+	sender := faultySender{dispatch.ForSagas(b, r.store.Outbox()), r}
 	var budget time.Duration
 	if r.fault.local {
 		budget = runTimeout
 	}
-	m, err := sagamanager.New(pool, r.delaySource(r.store.Log(), eventsConsumer), probedSender{r.sender, ctx}, sagamanager.Config{
+	m, err := sagamanager.New(pool, r.delaySource(r.store.Log(), eventsConsumer), sender, sagamanager.Config{
 		Lease: r.lease(), Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
 		Clock: r.now, Wake: r.store.Wake, LocalBudget: budget,
+		Probe: func(point string) {
+			r.awaitThaw()
+			r.reach(ctx, managerProcess, point)
+		},
 	}, r.def)
 	if err != nil {
 		return err
 	}
 	defer func() { r.localSteps.Add(m.Totals(runtime.Local)[0]) }()
 	return m.Run(ctx)
-}
-
-// probedSender is the sender of one manager process. The manager reports its crash points to it.
-type probedSender struct {
-	*faultySender
-	ctx context.Context
-}
-
-func (p probedSender) Reach(at runtime.CrashPoint) {
-	p.r.awaitThaw()
-	p.r.reach(p.ctx, managerProcess, string(at))
 }
 
 func (r *crashRun) awaitThaw() {

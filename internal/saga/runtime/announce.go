@@ -17,7 +17,7 @@ type announcement struct {
 func (t *txn) prepareAnnouncement(b *pgx.Batch) {
 	t.sent.at = time.Now()
 	// The events of local steps lie before the commands, so the dispatcher has to read the log anyway.
-	if t.executor == nil || t.executor.ReadBack == nil || len(t.sends) == 0 || t.counts[Local] > 0 {
+	if t.executor.ReadBack == nil || len(t.sends) == 0 || t.counts[Local] > 0 {
 		return
 	}
 	ids := make([]uuid.UUID, len(t.sends))
@@ -29,7 +29,7 @@ func (t *txn) prepareAnnouncement(b *pgx.Batch) {
 
 // announce tells the dispatcher about the committed commands.
 func (t *txn) announce() {
-	if t.executor != nil && t.changes.AllNew {
+	if t.changes.AllNew {
 		for _, c := range t.sends {
 			if sent := t.executor.Route(c.Type).Sent; sent != nil && !c.Again && !c.Closed && c.Undoes == uuid.Nil {
 				sent.Add(c.ID, t.sent.at)

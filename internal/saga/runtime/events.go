@@ -107,9 +107,6 @@ func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (rt route, err erro
 			return rt, fmt.Errorf("saga: get the start key of %q: %w", sg.name, err)
 		}
 		if rt.starts {
-			if err := flow.CheckKey(rt.startKey); err != nil {
-				return rt, fmt.Errorf("saga: start an instance of %q: %w", sg.name, err)
-			}
 			rt.startKey = tenancy.Prefix(tenant, rt.startKey)
 		} else if checker, ok := m.(flow.TargetChecker); ok {
 			rt.lacksTarget = checker.LacksTarget(rt.Event, rt.Payload)
@@ -119,9 +116,6 @@ func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (rt route, err erro
 		return rt, fmt.Errorf("saga: get the event keys of %q: %w", sg.name, err)
 	}
 	for n, key := range rt.keys {
-		if err := flow.CheckKey(key); err != nil {
-			return rt, fmt.Errorf("saga: route to an instance of %q: %w", sg.name, err)
-		}
 		rt.keys[n] = tenancy.Prefix(tenant, key)
 	}
 	return rt, nil

@@ -99,13 +99,7 @@ func (a *action) startHeld(ctx context.Context, tx pgx.Tx, b *pgx.Batch, rt *rou
 
 // cancelForHeld cancels the run that a held request names, as an operator's cancel does.
 func (a *action) cancelForHeld(ctx context.Context, tx pgx.Tx, b *pgx.Batch, parts []routedEvent) (refusal, err error) {
-	var keys []string
-	for _, part := range parts {
-		for _, rt := range part.routes {
-			keys = append(keys, rt.keys...)
-		}
-	}
-	if err := tx.SendBatch(ctx, a.load(&pgx.Batch{}, distinct(keys), nil)).Close(); err != nil {
+	if err := tx.SendBatch(ctx, a.load(&pgx.Batch{}, distinct(keysOf(parts)), nil)).Close(); err != nil {
 		return nil, fmt.Errorf("saga: lock the instance of a held request of %q: %w", a.name, err)
 	}
 	target := a.requestedRun(parts)

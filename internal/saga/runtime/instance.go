@@ -1,7 +1,6 @@
 package runtime
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -121,11 +120,6 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, in input
 	defer span.End(&err)
 	if err != nil {
 		return instanceError("begin ", ref, err)
-	}
-	inst.state.Ref, inst.state.Version, inst.state.StartedBy, inst.state.Tenant = ref, m.Version(), in.StoredEvent().ID, in.Event.Metadata.Tenant
-	inst.state.CorrelationID = cmp.Or(in.Event.Metadata.CorrelationID, in.StoredEvent().ID.String())
-	if inst.state.StartedAt.IsZero() {
-		inst.state.StartedAt = t.Now
 	}
 	inst.state.KeyTenant = tenant
 	keepSalt(inst.state)

@@ -69,7 +69,7 @@ type missRecord struct {
 // newLocalState returns nil if the saga has no local steps.
 func (sg *Saga) newLocalState(source consumer.Source) *localState {
 	_, readsTopic := source.(consumer.NamedSource)
-	sharesCommits := sg.executor != nil && sg.executor.Store != nil
+	sharesCommits := sg.executor.Store != nil
 	if len(staging.Obstacles(sg.versions, sg.cfg.LocalBudget, sharesCommits, readsTopic)) > 0 {
 		return nil
 	}

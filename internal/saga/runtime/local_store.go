@@ -328,12 +328,22 @@ func (t *txn) applyStep(ctx context.Context, original *txn, s *localStep, events
 	return t.apply(ctx, inst, input{Input: reply, index: inst.lastInput, causation: s.ID.String(), message: message})
 }
 
-func (t *txn) safeRoute(e *eventstore.RecordedEvent) (parts []routedEvent, err error) {
-	err = t.safely(func() (err error) {
-		parts, err = t.route(e, 0)
+func (sg *Saga) safeRoute(e *eventstore.RecordedEvent) (parts []routedEvent, err error) {
+	err = sg.safely(func() (err error) {
+		parts, err = sg.route(e, 0)
 		return err
 	})
 	return parts, err
+}
+
+// keysOf returns the keys that the parts of an event are routed to, in any version.
+func keysOf(parts []routedEvent) (keys []string) {
+	for _, part := range parts {
+		for _, rt := range part.routes {
+			keys = append(keys, rt.keys...)
+		}
+	}
+	return keys
 }
 
 // adopt makes the results of the reactions part of the transaction.

@@ -81,9 +81,6 @@ func (sg *Saga) warnOfCopies(event, state any, commands []flow.Command) {
 // next reaction that makes a copy tries again.
 func (sg *Saga) recordCopy() {
 	pool := sg.pool.Load()
-	if pool == nil {
-		return
-	}
 	ctx, cancel := pool.Latency.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := shapecheck.MarkCopies(ctx, pool.Background, sg.Store.Schema, store.EventsConsumer(sg.name)); err != nil {

@@ -114,24 +114,36 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) err
 	return p.enqueue(ctx, tx)
 }
 
-// reactorCommandFailed handles the reply to a reactor's failed command. At first it returns an error, which makes the
-// reply a dead letter. When that is redriven, it sends the command again, and likewise those whose replies have waited
-// behind it. Each keeps its ID, which its handler may have passed to a provider.
+// reactorCommandFailed handles the reply to a reactor's failed or refused command, unless the refusal is declared as normal.
+// At first it returns an error, which makes the reply a dead letter. When that is redriven, it sends the command again, and
+// likewise those whose replies have waited behind it. Each keeps its ID, which its handler may have passed to a provider.
+// Only one that was refused without an effect gets a new ID, because a refusal is stored.
 func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origin, r flow.Reply, e *eventstore.RecordedEvent) error {
+	refused := r.State == flow.ReplyRefused
+	if refused && t.versions[len(t.versions)-1].IgnoresRefusalOf(o.Step) {
+		return nil
+	}
+	redriven, err := t.Store.ReplyRedriven(ctx, tx, e)
+	event := tenancy.Trim(e.Metadata.Tenant, o.From.Key)
+	switch {
+	case err != nil:
+		return err
+	case !redriven && refused:
+		return failedCommandError{fmt.Errorf("saga: reactor %q: command %s to %q for event %s was refused (%s): %s; %s",
+			t.name, o.Type, o.Target, event, r.Code, r.Reason, flow.RefusalRemedy)}
+	case !redriven:
+		return failedCommandError{fmt.Errorf("saga: reactor %q: command %s to %q for event %s failed (%s): %s",
+			t.name, o.Type, o.Target, event, r.Code, r.Reason)}
+	}
 	c := flow.Command{ID: o.ID, Direction: flow.Do, Intent: o.Intent}
 	if err := t.Store.Reload(ctx, tx, &c); err != nil {
 		return err
 	}
-	redriven, err := t.Store.ReplyRedriven(ctx, tx, e)
-	if err != nil {
-		return err
+	if refused && !r.Effect.NeedsUndo() {
+		c.ID = flow.ReactorCommandID(t.name, o.ID, 0)
+	} else {
+		c.Again, c.Rerun = true, true
 	}
-	event := tenancy.Trim(e.Metadata.Tenant, o.From.Key)
-	if !redriven {
-		return failedCommandError{fmt.Errorf("saga: reactor %q: command %s to %q for event %s failed (%s): %s",
-			t.name, c.Type, c.Target, event, r.Code, r.Reason)}
-	}
-	c.Again, c.Rerun = true, true
 	meta := eventstore.Metadata{Tenant: e.Metadata.Tenant, CorrelationID: e.Metadata.CorrelationID, CausationID: event, Actor: actorOf(t.name)}
 	t.sends = append(t.sends, store.Command{Command: c, From: o.From, Metadata: meta})
 	return nil

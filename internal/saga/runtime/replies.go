@@ -92,13 +92,8 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		default: // the command keeps its result, but the instance may have to undo it again
 			r = &flow.Reply{Command: r.Command, State: flow.ReplyFailed, Code: flow.CodeLate, Reason: cmp.Or(r.Reason, "its handler ran again"), At: r.At}
 		}
-		if p.reactor != nil && isResult && r.State == flow.ReplyFailed {
+		if p.reactor != nil && isResult && (r.State == flow.ReplyFailed || r.State == flow.ReplyRefused) {
 			if err := p.reactorCommandFailed(ctx, tx, o, *r, &p.events[i]); err != nil {
-				return inputError(i, err)
-			}
-		}
-		if p.reactor != nil && isResult && r.State == flow.ReplyRefused {
-			if err := p.reactorCommandRefused(ctx, tx, o, *r, &p.events[i]); err != nil {
 				return inputError(i, err)
 			}
 		}

@@ -38,9 +38,6 @@ type resultOffer struct {
 func (sg *Saga) receiveResults(ctx context.Context) {
 	r := &resultReceiver{Saga: sg, offers: make(chan *resultOffer), stopped: make(chan struct{})}
 	defer close(r.stopped)
-	if sg.executor == nil {
-		return
-	}
 	receiver := stage.Receiver(r.receive)
 	for _, v := range sg.versions {
 		for _, call := range v.Calls {

@@ -46,16 +46,9 @@ type Sender interface {
 	// Replies returns the source of a saga's command results, and a function that decodes its messages. A message that
 	// the function cannot decode becomes a dead letter.
 	Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error)
+	// Staging returns what a saga needs to execute commands as local steps.
+	Staging() *staging.Executor
 }
-
-// StagingSender is implemented by a Sender whose commands a saga can execute as local steps.
-type StagingSender interface{ Staging() *staging.Executor }
-
-// CrashPoint names a point at which a fault can be injected. The type is internal, so only package sagatest can implement prober.
-type CrashPoint string
-
-// prober is implemented by a Sender that wants to be called at each crash point.
-type prober interface{ Reach(CrashPoint) }
 
 // Saga runs all versions of one saga, or one reactor.
 type Saga struct {
@@ -78,7 +71,7 @@ type Saga struct {
 
 	pool         atomic.Pointer[service.Pool]    // set by Attach
 	running      atomic.Pointer[context.Context] // set by Attach; the handlers of local steps run in it
-	executor     *staging.Executor               // nil if the Sender has none
+	executor     *staging.Executor               // of the Sender
 	local        *localState                     // nil without local steps
 	timers       *timers.Runner                  // nil for a reactor
 	poller       *poller
@@ -98,13 +91,10 @@ type Saga struct {
 // New prepares a saga from its versions, oldest first. It does not use the database.
 func New(name string, versions []flow.Parts, source consumer.Source, sender Sender, cfg Config) (*Saga, error) {
 	cfg.Logger = cfg.Logger.With("saga", name)
-	if p, ok := sender.(prober); ok {
-		cfg.Probe = func(place string) { p.Reach(CrashPoint(place)) }
-	}
 	sg := &Saga{
 		Store: store.Store{Schema: sender.Schema(), Saga: name, Clock: cfg.Clock},
 		name:  name, versions: versions, types: flow.TypesOf(versions), machines: map[int]flow.Machine{},
-		cfg: cfg, sender: sender, log: cfg.Logger,
+		cfg: cfg, sender: sender, executor: sender.Staging(), log: cfg.Logger,
 		policy: retry.Policy{Attempts: cfg.Attempts, Base: cfg.RetryBase, Cap: cfg.RetryCap}.WithDefaults(),
 	}
 	for _, v := range versions {
@@ -113,9 +103,6 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 		if v.Machine != nil {
 			sg.machines[v.Machine.Version()] = v.Machine
 		}
-	}
-	if s, ok := sender.(StagingSender); ok {
-		sg.executor = s.Staging()
 	}
 	replies, decode, err := sender.Replies(name)
 	if err != nil {

@@ -126,20 +126,12 @@ func (sg *Saga) routeBlocked(ctx context.Context, key store.BlockedKey, checkpoi
 }
 
 // likelyKeys returns the keys that an event is routed to. If the definition fails on it, they are guessed from its stream.
-func (sg *Saga) likelyKeys(e *eventstore.RecordedEvent) (keys []string) {
-	err := sg.safely(func() error {
-		parts, err := sg.route(e, 0)
-		for _, part := range parts {
-			for _, rt := range part.routes {
-				keys = append(keys, rt.keys...)
-			}
-		}
-		return err
-	})
+func (sg *Saga) likelyKeys(e *eventstore.RecordedEvent) []string {
+	parts, err := sg.safeRoute(e)
 	if err != nil {
 		return []string{e.Stream.ID, strings.TrimPrefix(e.PartitionKey, "-")}
 	}
-	return keys
+	return keysOf(parts)
 }
 
 // holdTimers holds the locked timers that must wait for an event, and returns the others.

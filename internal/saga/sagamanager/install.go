@@ -32,7 +32,7 @@ func Install(ctx context.Context, pool *pgxpool.Pool, definitions ...saga.Defini
 // schema, and is safe to call from many processes at once. A new saga processes all stored events unless it is declared
 // with [saga.FromNow].
 //
-// Install rejects invalid definitions. It returns a [*NotInstalledError] if the store is missing or needs a migration.
+// Install rejects invalid definitions. It fails if the store is missing or needs a migration.
 func (s Schema) Install(ctx context.Context, pool *pgxpool.Pool, definitions ...saga.Definition) error {
 	return s.InstallWith(ctx, pool, InstallConfig{}, definitions...)
 }
@@ -97,29 +97,16 @@ func (s Schema) InstallWith(ctx context.Context, pool *pgxpool.Pool, cfg Install
 	return nil
 }
 
-const (
-	missingTables = "the saga tables are missing"
-	missingRows   = "the saga is not installed"
-)
-
-// NotInstalledError reports that a saga cannot run because its tables or its registration are missing from the store.
-type NotInstalledError struct {
-	Schema, Saga, Missing string
-}
-
-// Error says what is missing and how to install it.
-func (e *NotInstalledError) Error() string {
-	if e.Missing == missingTables {
-		return fmt.Sprintf("saga: %q: %s in schema %q: call App.Migrate first", e.Saga, e.Missing, e.Schema)
-	}
-	return fmt.Sprintf("saga: %q: %s in schema %q: call App.Migrate first", e.Saga, e.Missing, e.Schema)
+// notInstalled reports that a saga cannot run because its tables or its registration are missing from the store.
+func notInstalled(st store.Store, missing string) error {
+	return fmt.Errorf("saga: %q: %s in schema %q: call App.Migrate first", st.Saga, missing, st.Schema)
 }
 
 func isInstalled(ctx context.Context, db pgsql.DB, st store.Store) (bool, error) {
 	ok, err := st.Registered(ctx, db)
 	switch {
 	case pgsql.IsMissing(err):
-		return false, &NotInstalledError{st.Schema, st.Saga, missingTables}
+		return false, notInstalled(st, "the saga tables are missing")
 	case pgsql.Is(err, pgsql.InsufficientPrivilege):
 		return false, fmt.Errorf("saga: check %q: the role may not read the store: grant it the privileges in the store's grants file: %w", st.Saga, err)
 	case err != nil:

@@ -49,7 +49,6 @@ type Manager struct {
 // reads only the state that it stored.
 func New(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitions ...saga.Definition) (*Manager, error) {
 	configErrs := service.ConfigErrors{Prefix: "saga: new manager: "}
-	configErrs.Require(len(definitions) > 0, "there are no definitions: pass at least one")
 	settings := cfg.resolve(&configErrs)
 	names, versions := groupByName(&configErrs, definitions)
 	for _, name := range names {
@@ -72,7 +71,7 @@ func New(pool *pgxpool.Pool, source Source, sender Sender, cfg Config, definitio
 // Run runs the sagas until ctx is cancelled, and then returns nil within two seconds. Work in progress gets one second
 // to finish. If a definition does not return in that time, Run returns an error that names it.
 //
-// Run fails immediately with a [*NotInstalledError] for each saga that is not installed or whose tables are missing. If
+// Run fails immediately with an error for each saga that is not installed or whose tables are missing. If
 // the database is unavailable, Run waits for it.
 func (m *Manager) Run(ctx context.Context) error {
 	ctx = tenancy.WholeLog(ctx)
@@ -105,7 +104,7 @@ func (m *Manager) setup(ctx context.Context, db *pgxpool.Pool) error {
 		if ok, err := isInstalled(ctx, db, s.Store); err != nil {
 			configErrs.Add(err)
 		} else if !ok {
-			configErrs.Add(&NotInstalledError{s.Store.Schema, s.Store.Saga, missingRows})
+			configErrs.Add(notInstalled(s.Store, "the saga is not installed"))
 		} else {
 			tenants, err := s.Store.HasTenants(ctx, db)
 			s.HasTenants.Store(tenants)

@@ -80,7 +80,7 @@ func (w *scriptFixture) startAndCrash(point string, visit int, definitions ...te
 	reached := make(chan struct{})
 	var mu sync.Mutex
 	cfg := fastConfig()
-	cfg.probe = func(at string) {
+	cfg.Probe = func(at string) {
 		mu.Lock()
 		defer mu.Unlock()
 		if at != point {

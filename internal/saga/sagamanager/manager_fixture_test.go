@@ -20,11 +20,13 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/command/protocol"
 	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -67,12 +69,15 @@ func (m *scripted) Decode(e eventstore.RecordedEvent) (any, error) {
 
 func (m *scripted) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
 	_, ok := payload.(opened)
-	return e.Stream.ID, ok, nil
+	if !ok {
+		return "", false, nil
+	}
+	return e.Stream.ID, true, flow.CheckKey(e.Stream.ID)
 }
 
 func (m *scripted) Keys(_ *eventstore.RecordedEvent, payload any) ([]string, error) {
 	if p, ok := payload.(poked); ok && p.Key != "" {
-		return []string{p.Key}, nil
+		return []string{p.Key}, flow.CheckKey(p.Key)
 	}
 	return nil, nil
 }
@@ -86,7 +91,14 @@ type scriptState struct {
 }
 
 func (m *scripted) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
-	i := &flow.Instance{Ref: ref, State: flow.Running, Data: scriptState{Sent: map[string]int{}}}
+	start := in.StoredEvent().ID
+	i := &flow.Instance{
+		Ref: ref, Version: m.version, State: flow.Running, Data: scriptState{Sent: map[string]int{}}, StartedBy: start,
+		Tenant: in.Event.Metadata.Tenant, CorrelationID: in.Event.Metadata.CorrelationID, StartedAt: in.Now,
+	}
+	if i.CorrelationID == "" {
+		i.CorrelationID = start.String()
+	}
 	fx, err := m.React(ctx, prep, i, in)
 	return i, fx, err
 }
@@ -239,6 +251,10 @@ func (*fakeSender) Schema() string { return "daybook" }
 func (*fakeSender) Undeclared() map[reflect.Type]string { return nil }
 
 func (*fakeSender) ResultOf(reflect.Type) reflect.Type { return nil }
+
+func (*fakeSender) Staging() *staging.Executor {
+	return &staging.Executor{Route: func(string) stage.Info { return stage.Info{} }}
+}
 
 func (*fakeSender) Prepare(_ context.Context, to string, payload any) (flow.Command, error) {
 	data, err := json.Marshal(payload)

@@ -26,7 +26,7 @@ func TestNewValidatesArguments(t *testing.T) {
 	t.Parallel()
 	_, err := newTestManager(nil, nil, nil, Config{Lease: 1, BatchSize: -1, Attempts: -1, KeepEnded: -1, Poll: 1, Timeout: -1})
 	for _, want := range []string{
-		"there are no definitions", "Config.Lease", "Config.BatchSize", "Config.Attempts",
+		"Config.Lease", "Config.BatchSize", "Config.Attempts",
 		"Config.KeepEnded", "Config.Poll", "Config.Timeout",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -56,9 +56,8 @@ func TestInstall(t *testing.T) {
 	w := newScriptFixture(t)
 	wantNotInstalled := func(err error, want string) {
 		t.Helper()
-		var missing *NotInstalledError
-		if !errors.As(err, &missing) || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want a NotInstalledError with the remedy", err)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 	wantNotInstalled(w.manager(fastConfig(), script(1)).Run(t.Context()), "call App.Migrate")

@@ -22,7 +22,7 @@ func pauseFirstClaim() (cfg Config, claimed, resume chan struct{}) {
 	var once sync.Once
 	cfg = fastConfig()
 	cfg.Lease = 10 * time.Second // the claim must outlast the pause
-	cfg.probe = func(point string) {
+	cfg.Probe = func(point string) {
 		if point == "claimed" {
 			once.Do(func() {
 				close(claimed)

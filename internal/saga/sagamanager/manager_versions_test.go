@@ -38,7 +38,7 @@ func TestOlderVersionStandsBy(t *testing.T) {
 	var lines livetest.LogBuffer
 	cfg := fastConfig()
 	cfg.Logger = lines.Logger()
-	cfg.probe = func(point string) {
+	cfg.Probe = func(point string) {
 		if point == "reacted" && w.inputs("before", 1) != "" {
 			once.Do(func() {
 				close(reached)

@@ -53,9 +53,7 @@ func progressOf[S any](read runtime.Reading) (saga.Progress[S], error) {
 		State: state, Status: saga.Status(i.State), Stuck: i.Stuck.Reason != "" || read.Parked, Delayed: read.Delayed,
 		Run: i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
 	}
-	if machine, ok := read.Machine.(describer); ok {
-		p.Cause, p.Steps = machine.Describe(i, read.Timers)
-	}
+	p.Cause, p.Steps = read.Machine.(describer).Describe(i, read.Timers)
 	if read.Machine.Kind() == "process" {
 		p.CancelPending = i.Extra[flow.CancelExtra] != ""
 		p.CancelRefused = i.Step(flow.CancelRefusedStep) != nil
