@@ -68,8 +68,8 @@ func TestLagReportsSlowestSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.exec("UPDATE daybook.segments SET floor = 3 - 2 * (segment - 1), owner = 'w' || (segment - 1), expires_at = 'infinity'")
-	lags, err := w.runner(Config{}, v).Lag(t.Context())
-	if err != nil || lags[0].Behind != 2 || lags[0].Owner != "w0, w1" {
-		t.Errorf("got %+v, %v; want Behind 2 and the owners w0, w1", lags, err)
+	c := w.progressOf(v)
+	if s := c.Slowest(); s.Newest-s.Checkpoint != 2 || !slices.Equal(c.Workers(), []string{"w0", "w1"}) {
+		t.Errorf("got %+v, want a lag of 2 and the owners w0, w1", c)
 	}
 }

@@ -5,16 +5,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/projection/versions"
-	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
-	"github.com/daybook-go/daybook/internal/worker/progress"
 )
 
 // Health reports the state of the runner's projections as this process knows it, without querying the database. The
@@ -104,59 +99,4 @@ func severity(h eventstore.Health) int {
 		return len(ready)
 	}
 	return slices.Index(ready, h.State)
-}
-
-// Lag returns the lag of each of the runner's projections. It queries the database, so it also covers projections that
-// other processes run. It first asks resting projections to store their progress, and gives them up to 250 ms.
-func (r *runner) Lag(ctx context.Context) ([]progress.ProjectionLag, error) {
-	if len(r.defined) > 0 {
-		progress.Refresh(ctx, r.life.DB(r.pool), r.defined[0].ref.Store, r.asyncNames()...)
-	}
-	lags := make([]progress.ProjectionLag, len(r.defined))
-	for i, d := range r.defined {
-		found, err := progress.Read(ctx, r.life.DB(r.pool), lagQuery(d.ref))
-		if err == nil && (len(found) == 0 || len(found[0].Segments) == 0) {
-			err = pgx.ErrNoRows
-		}
-		if err != nil {
-			return nil, fmt.Errorf("projection: lag of %s: %w", d, err)
-		}
-		c := found[0]
-		s, blocked := c.Slowest(), c.Blocked()
-		lags[i] = progress.ProjectionLag{
-			Projection: c.Name, Version: c.Version, State: c.State, Reason: c.Reason, Owner: strings.Join(c.Workers(), ", "),
-			Applied: eventstore.PositionAt(s.Checkpoint), Head: eventstore.PositionAt(s.Newest), Behind: s.Newest - s.Checkpoint, Age: c.Age(s.Oldest),
-			Retrying: int(blocked.Retrying), Parked: int(blocked.Parked), Draining: int(blocked.Draining), Oldest: blocked.Since,
-		}
-		if blocked.Draining > 0 {
-			if err := r.addBacklogs(ctx, d.ref, &lags[i]); err != nil {
-				return nil, fmt.Errorf("projection: lag of %s: %w", d, err)
-			}
-		}
-	}
-	return lags, nil
-}
-
-// asyncNames returns the names of the projections that have workers.
-func (r *runner) asyncNames() []string {
-	names := make([]string, len(r.defined))
-	for i, d := range r.defined {
-		names[i] = d.ref.Name
-	}
-	return names
-}
-
-func (r *runner) addBacklogs(ctx context.Context, ref consumer.Ref, lag *progress.ProjectionLag) error {
-	backlogs, err := progress.TenantBacklogs(ctx, r.life.DB(r.pool), ref.Store, "")
-	for _, b := range backlogs {
-		if b.Consumer.Name == ref.Name && b.Consumer.Version == ref.Version {
-			lag.Behind += b.Events
-			lag.Age = max(lag.Age, b.Age)
-		}
-	}
-	return err
-}
-
-func lagQuery(ref consumer.Ref) progress.Query {
-	return progress.Query{Schema: ref.Store, Names: []string{ref.Name}, Version: ref.Version, Blocked: true, Lag: progress.Exact}
 }

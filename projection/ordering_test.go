@@ -99,8 +99,8 @@ func TestUnhandledEventsAdvanceCheckpoint(t *testing.T) {
 		w.wait(token, v)
 		stop()
 		head := token.Marks()[0].Position
-		if lag, err := r.Lag(t.Context()); err != nil || lag[0].Applied.Before(head) || lag[0].Behind != 0 {
-			t.Fatalf("lag is %+v %v, want the head %s", lag, err, head)
+		if s := w.progressOf(v).Slowest(); s.Checkpoint < head.Ordinal() || s.Newest != s.Checkpoint {
+			t.Fatalf("the slowest segment is %+v, want it at the head %s", s, head)
 		}
 		if first := src.first(); first.Before(seen) {
 			t.Errorf("the runner started reading at %s, want at least the previous checkpoint %s", first, seen)

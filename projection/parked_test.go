@@ -108,9 +108,9 @@ func TestFailingEventBlocksOnlyItsKey(t *testing.T) {
 	if !h.Ready || h.State != "degraded" || !h.Parts[0].Ready || h.Parts[0].State != "degraded" || !strings.Contains(h.Reason, "1 parked") {
 		t.Errorf("got health %+v, want ready and degraded", h)
 	}
-	lag, err := r.Lag(t.Context())
-	if err != nil || lag[0].Parked != 1 || lag[0].Retrying+lag[0].Draining != 0 || time.Since(lag[0].Oldest) > waitTimeout || lag[0].Behind != 0 {
-		t.Errorf("got lag %+v, %v; want only one parked key", lag, err)
+	lag := w.progressOf(p)
+	if b, s := lag.Blocked(), lag.Slowest(); b.Parked != 1 || b.Retrying+b.Draining != 0 || time.Since(b.Since) > waitTimeout || s.Newest != s.Checkpoint {
+		t.Errorf("got lag %+v, want only one parked key", lag)
 	}
 }
 

@@ -123,9 +123,8 @@ func TestStandbyTakesOver(t *testing.T) {
 		h := b.Health(t.Context())
 		return h.Ready && h.Parts[0].State == "standby"
 	})
-	lag, err := b.Lag(t.Context())
-	if err != nil || lag[0].Owner == "" || lag[0].State != "running" {
-		t.Errorf("got lag %+v, %v; want a running projection with an owner", lag, err)
+	if c := w.progressOf(v); len(c.Workers()) == 0 || c.State != "running" {
+		t.Errorf("got %+v, want a running projection with an owner", c)
 	}
 	for range 30 {
 		w.wait(w.append("s", added{1}), v)

@@ -7,8 +7,25 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/messaging/delivery"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 )
+
+func lagQuery(ref consumer.Ref) progress.Query {
+	return progress.Query{Schema: ref.Store, Names: []string{ref.Name}, Version: ref.Version, Blocked: true, Lag: progress.Exact}
+}
+
+// progressOf reads the stored progress of p, with its exact lag.
+func (w *fixture) progressOf(p Named) progress.Consumer {
+	w.t.Helper()
+	ref := p.ConsumerRef()
+	progress.Refresh(w.t.Context(), w.pool, ref.Store, ref.Name)
+	found, err := progress.Read(w.t.Context(), w.pool, lagQuery(ref))
+	if err != nil || len(found) != 1 || len(found[0].Segments) == 0 {
+		w.t.Fatalf("got the progress %+v, %v; want that of %s", found, err, ref)
+	}
+	return found[0]
+}
 
 // Only the messages of the topic that a projection follows count as its lag.
 func TestTopicLagCountsOnlyItsMessages(t *testing.T) {
@@ -19,13 +36,16 @@ func TestTopicLagCountsOnlyItsMessages(t *testing.T) {
 	s := w.subscription(w.channel, delivery.SubscriptionConfig{Topic: topicSome})
 	both := w.subscription(w.channel, delivery.SubscriptionConfig{})
 	runners := []*Runner{w.runnerOn(s, Config{}, some), w.runnerOn(both, Config{}, all)}
-	lag := func(i int) progress.ProjectionLag {
+	type distance struct {
+		Applied, Head eventstore.Position
+		Behind        int64
+		Age           time.Duration
+	}
+	lag := func(p Named) distance {
 		t.Helper()
-		l, err := runners[i].Lag(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		return l[0]
+		c := w.progressOf(p)
+		s := c.Slowest()
+		return distance{eventstore.PositionAt(s.Checkpoint), eventstore.PositionAt(s.Newest), s.Newest - s.Checkpoint, c.Age(s.Oldest)}
 	}
 	at := func(token eventstore.Token) eventstore.Position { return token.Marks()[0].Position }
 	stopSome, stopAll := w.run(runners[0]), w.run(runners[1])
@@ -40,25 +60,25 @@ func TestTopicLagCountsOnlyItsMessages(t *testing.T) {
 	}
 
 	last := at(w.append("s", added{1}, added{2}))
-	if l := lag(0); l.Behind != 0 || l.Age != 0 || l.Head != l.Applied {
+	if l := lag(some); l.Behind != 0 || l.Age != 0 || l.Head != l.Applied {
 		t.Errorf("got %+v, want no lag from events of other topics", l)
 	}
-	if l := lag(1); l.Behind != 2 || l.Age <= 0 || l.Head != last {
+	if l := lag(all); l.Behind != 2 || l.Age <= 0 || l.Head != last {
 		t.Errorf("topic with all events: got %+v, want a lag of 2", l)
 	}
 	last = at(w.append("s", removed{1}, removed{2}, removed{3}))
 	w.append("s", added{1})
 	w.exec("UPDATE daybook.outbox SET recorded_at = recorded_at - interval '1 hour' WHERE topic = $1 AND last_position = $2", topicSome, last.Ordinal())
-	if l := lag(0); l.Head != last || l.Behind != last.Ordinal()-l.Applied.Ordinal() || l.Age < time.Hour {
+	if l := lag(some); l.Head != last || l.Behind != last.Ordinal()-l.Applied.Ordinal() || l.Age < time.Hour {
 		t.Errorf("got %+v, want a lag up to the last message at %s", l, last)
 	}
 	// The checkpoint may lie inside an outbox row that holds several messages.
 	w.exec("UPDATE daybook.segments SET floor = $1 WHERE consumer = 'of_some'", last.Ordinal()-1)
-	if l := lag(0); l.Head != last || l.Behind != 1 || l.Age < time.Hour {
+	if l := lag(some); l.Head != last || l.Behind != 1 || l.Age < time.Hour {
 		t.Errorf("checkpoint inside a row: got %+v, want a lag of 1", l)
 	}
 	w.exec("UPDATE daybook.segments SET floor = $1 WHERE consumer = 'of_some'", last.Ordinal())
-	if l := lag(0); l.Head != last || l.Behind != 0 || l.Age != 0 {
+	if l := lag(some); l.Head != last || l.Behind != 0 || l.Age != 0 {
 		t.Errorf("checkpoint at the last message: got %+v, want no lag", l)
 	}
 	st, err := w.store.Status(t.Context())

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/projection/projector"
+	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -129,13 +130,15 @@ func (s *Scenario[K, S]) apply() error {
 func (s *Scenario[K, S]) awaitCatchUp(ctx context.Context, r projector.Runner, end <-chan struct{}, done chan error) error {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
+	ref := s.view.ConsumerRef()
 	for {
 		part := r.Health(ctx).Parts[0]
 		if part.State == "stopped" {
 			return fmt.Errorf("projectiontest: %s", part.Reason)
 		}
-		lags, err := r.Lag(ctx)
-		if err == nil && lags[0].Applied.Compare(s.h.end()) >= 0 {
+		progress.Refresh(ctx, s.pool, ref.Store, ref.Name)
+		found, err := progress.Read(ctx, s.pool, progress.Query{Schema: ref.Store, Names: []string{ref.Name}, Version: ref.Version})
+		if err == nil && len(found) > 0 && len(found[0].Segments) > 0 && found[0].Slowest().Checkpoint >= s.h.end().Ordinal() {
 			return nil
 		}
 		select {

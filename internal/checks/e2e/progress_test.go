@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/letteradmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -24,7 +23,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
-	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -134,14 +132,13 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 		agrees("admin.Status", b.Name, stored(b.Version, b.Role == "shadow"), got)
 	}
 
-	runner, err := projector.NewRunner(pool, livetest.Engine(store).Log(), projection.Config{}, orders, audit)
-	livetest.Check(t, err)
-	lags, err := runner.Lag(ctx)
+	lags, err := progress.Read(ctx, pool, progress.Query{Schema: "daybook", Names: []string{"status", "audit"}, Version: 1, Blocked: true, Lag: progress.Exact})
 	if err != nil || len(lags) != 2 {
 		t.Fatalf("got the lags %+v, want 2: %v", lags, err)
 	}
-	for _, l := range lags {
-		agrees("projection.Lag", l.Projection, l.Version, standing{l.Applied.Ordinal(), int64(l.Parked), l.Owner, l.Behind > 0 && l.Age > 0})
+	for _, c := range lags {
+		s := c.Slowest()
+		agrees("the exact lag", c.Name, c.Version, standing{s.Checkpoint, c.Blocked().Parked, strings.Join(c.Workers(), ", "), s.Newest > s.Checkpoint && c.Age(s.Oldest) > 0})
 	}
 
 	if !slices.ContainsFunc(store.Health(ctx).Parts, func(h eventstore.Health) bool {
@@ -156,7 +153,7 @@ SELECT NOT EXISTS (SELECT FROM daybook.segments g JOIN daybook.outbox o ON o.top
 	if err != nil || len(blocked) != 1 || blocked[0].Consumer != "audit" || blocked[0].Parked != 1 {
 		t.Fatalf("got the blocked keys %+v, want one of audit: %v", blocked, err)
 	}
-	if !slices.ContainsFunc(lags, func(l progress.ProjectionLag) bool { return l.Oldest.Equal(blocked[0].Oldest) }) {
+	if !slices.ContainsFunc(lags, func(c progress.Consumer) bool { return c.Blocked().Since.Equal(blocked[0].Oldest) }) {
 		t.Errorf("got the lags %+v, want a key that is blocked since %v", lags, blocked[0].Oldest)
 	}
 	apptest.WantError(t, apptest.WaitIdle(t, app), `projection "audit" failed at "order.placed"`, "daybook deadletter redrive")

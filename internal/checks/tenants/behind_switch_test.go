@@ -6,11 +6,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/projection"
 )
 
 func TestVersionSwitchesWhileABacklogDrains(t *testing.T) {
@@ -27,15 +25,6 @@ func TestVersionSwitchesWhileABacklogDrains(t *testing.T) {
 	f.drip(t, "the import begins", func() bool { return f.slow.Load() >= 40 })
 	enter(globex, t, app, behindEntry{}, 1, 1)
 	f.drip(t, "the importing tenant gets a backlog", func() bool { return len(f.backlogs(t)) > 0 })
-
-	store, err := app.Open(t.Context())
-	livetest.Check(t, err)
-	runner, err := projector.NewRunner(f.pool, livetest.Engine(store).Log(), projection.Config{}, journal)
-	livetest.Check(t, err)
-	lags, err := runner.Lag(t.Context())
-	if err != nil || lags[0].Behind < int64(burst/2) || lags[0].Age <= 0 {
-		t.Errorf("got the lag %+v, %v, want it to include the backlog", lags, err)
-	}
 
 	livetest.Start(t, func(ctx context.Context) error {
 		for tick := time.Tick(pace); ctx.Err() == nil; <-tick {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/inner"
-	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -31,5 +30,4 @@ var (
 type Runner interface {
 	Run(context.Context) error
 	Health(context.Context) eventstore.Health
-	Lag(context.Context) ([]progress.ProjectionLag, error)
 }

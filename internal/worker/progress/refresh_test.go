@@ -25,7 +25,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 )
@@ -84,8 +83,6 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 	t.Parallel()
 	s, ctx := newRestingStore(t), t.Context()
 	store := livetest.Store(t, s.pool, pgstore.Config{})
-	runner, err := projector.NewRunner(s.pool, store.Log(), projection.Config{}, apptest.StatusView("first"))
-	livetest.Check(t, err)
 	projections, erasures := admin.New(s.pool, ""), erasing.New(s.pool, "")
 	livetest.Check(t, erasures.Start(ctx, erasure.Request{Stream: "order-1", Actor: "ann", Reason: "test"}))
 	behind := func(all []admin.Status, err error) (bool, error) {
@@ -104,10 +101,6 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 			return slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Positions > 0 }), err
 		}},
 		{"Store.Health", "outbox-relay", func(ctx context.Context) (bool, error) { return store.Health(ctx).Parts[0].Reason != "", nil }},
-		{"Runner.Lag", "first", func(ctx context.Context) (bool, error) {
-			lags, err := runner.Lag(ctx)
-			return err == nil && lags[0].Behind > 0, err
-		}},
 		{"List", "first second", func(ctx context.Context) (bool, error) { return behind(projections.List(ctx)) }},
 		{"Show", "second", func(ctx context.Context) (bool, error) { return behind(projections.Show(ctx, "second")) }},
 		{"Pause", "second", func(ctx context.Context) (bool, error) {
