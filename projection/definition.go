@@ -131,16 +131,11 @@ func checkName(name string, version int) error {
 	return f.Err()
 }
 
-// define validates the definitions, and checks that they are distinct and belong to one store.
+// define validates the definitions. App.Project has checked that they are distinct and belong to one store.
 func define(all []Definition) ([]*definition, error) {
 	f := service.ConfigErrors{Prefix: "projection: "}
 	var defined []*definition
-	seen := map[consumer.Ref]bool{}
-	for i, p := range all {
-		if p == nil {
-			f.Addf("argument %d is nil: pass a View or a Projection", i+1)
-			continue
-		}
+	for _, p := range all {
 		switch d, err := p.define(); {
 		case err != nil:
 			f.Addf("define %s: %w", p.ConsumerRef(), err)
@@ -148,12 +143,7 @@ func define(all []Definition) ([]*definition, error) {
 			f.Addf("define %s: field Segments: %d: must not be negative", d, d.segments)
 		case d.compatibleWith < NoVersion || d.compatibleWith >= d.ref.Version:
 			f.Addf("define %s: field CompatibleWith: %d: want an earlier version, or projection.NoVersion", d, d.compatibleWith)
-		case seen[d.ref]:
-			f.Addf("define %s: the name is taken by another argument: give each projection its own name", d)
-		case len(defined) > 0 && defined[0].ref.Store != d.ref.Store:
-			f.Addf("define %s: StoreSchema %q differs from %q of %s: pass the projections of one store at a time", d, d.ref.Store, defined[0].ref.Store, defined[0])
 		default:
-			seen[d.ref] = true
 			d.personal = receivesPersonal(d, p.Catalog())
 			d.erasure = erasureOf(d)
 			defined = append(defined, d)

@@ -125,12 +125,6 @@ func TestInlineHandlerRejectsExistingEvents(t *testing.T) {
 	if err := Install(t.Context(), w.pool, v); err == nil || !strings.Contains(err.Error(), "remove Inline") {
 		t.Errorf("Install after the first event: got %v, want advice to remove Inline", err)
 	}
-	defer func() {
-		if r := recover(); r == nil || !strings.Contains(r.(string), "Inline: is false") {
-			t.Errorf("got panic %v, want one about the Inline field", r)
-		}
-	}()
-	ForStore(counts("async"))
 }
 
 func TestSetEpochRestoresInlineTrigger(t *testing.T) {

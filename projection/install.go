@@ -86,11 +86,7 @@ func (internals) Install(ctx context.Context, pool *pgxpool.Pool, projections ..
 // restrictTables brings the tenants' protection of existing tables up to date. It is not part of the installing
 // transaction, which would hold the locks of all tables at once.
 func restrictTables(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
-	var names []string
-	for _, d := range defined {
-		names = append(names, d.ref.Name)
-	}
-	if err := versions.RestrictAll(ctx, pool, defined[0].ref.Store, names); err != nil {
+	if err := versions.RestrictAll(ctx, pool, defined[0].ref.Store, definedNames(defined)); err != nil {
 		return fmt.Errorf("projection: install: restrict the tables to tenants: %w", err)
 	}
 	return nil

@@ -199,10 +199,6 @@ func TestDefinitionsAreChecked(t *testing.T) {
 		"ForeignTables: true":       {Projection{Name: "a", Version: 1, Events: testEvents}},
 		"Handlers: is empty":        {Projection{Name: "a", Version: 1, ForeignTables: true, Events: testEvents}},
 		"Handlers[0]: is zero":      {Projection{Name: "a", Version: 1, ForeignTables: true, Events: testEvents, Handlers: []Handler{{}}}},
-		"the name is taken":         {ok, ok},
-		"one store at a time":       {ok, View[string, count]{Name: "b", Version: 1, Events: testEvents, Folds: []Fold[string, count]{fold}, StoreSchema: "x"}},
-		"argument 1 is nil":         {nil},
-		"there are no projections":  {},
 	} {
 		if _, err := NewRunner(pool, deadSource{}, Config{}, defs...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want an error with %q, got %v", want, err)

@@ -122,7 +122,6 @@ func (internals) NewRunner(pool *pgxpool.Pool, source consumer.Source, cfg Confi
 		Timeout: cmp.Or(cfg.Timeout, consumer.DefaultTimeout), Observer: cfg.Observer, Probe: cfg.probe, Home: pool,
 	}
 	f := service.ConfigErrors{Prefix: "projection: new runner: "}
-	f.Require(len(projections) > 0, "there are no projections: pass at least one")
 	err := inner.Validate()
 	f.Require(err == nil, "%w", err)
 	all, err := define(projections)
