@@ -43,13 +43,7 @@ func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(
 func (c *compiled) checker(pool *service.Pool, src consumer.Source, b versions.Build) viewcheck.Worker {
 	c = c.bound(b, nil)
 	c.table.SkipEqualRows()
-	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant(), Fingerprint: c.table.Fingerprint, KeepsEmpty: c.table.KeepsEmpty()}
-	for _, p := range c.table.Keys {
-		t.Keys = append(t.Keys, viewcheck.Column{Name: p.Name, Type: p.SQL, Wire: p.Transport, Cast: func(e string) string { return p.KeyCast(e, t.Name) }})
-	}
-	for _, p := range c.table.Values {
-		t.Values = append(t.Values, viewcheck.Column{Name: p.Name, Type: p.SQL, Document: p.IsDocument(), Wire: p.Transport, Cast: p.Cast})
-	}
+	t := viewcheck.Table{Table: c.table, Stored: c.table.Quoted}
 	seed := maphash.MakeSeed()
 	expected := c
 	if src != nil { // a rehearsal has no source, and predicts the rows that this code would store
@@ -211,18 +205,59 @@ func (c *compiled) subject() viewcheck.Subject {
 	s.Fold.Start = c.startReplay
 	s.NewWorker = func(b versions.Build) viewcheck.Worker { return c.checker(nil, nil, b) }
 	s.NewSample = func() viewcheck.Sample {
-		sample := &viewcheck.ViewSample[rowKey, any]{Replay: c.unchecked().replay, Settle: c.settle, Same: c.sameState}
-		sample.Text = func(k rowKey) string { return s.Keys.Stored(k.tenant, k.key) }
-		sample.Choose = func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]rowKey, error) {
-			tenants, err := tenantsql.HasTenants(ctx, tx, c.view.ConsumerRef().Store)
-			if sample.Read = c.in(tenants).readRows; err != nil {
-				return nil, err
-			}
-			return c.in(tenants).sampleKeys(ctx, tx, first)
-		}
+		sample := &viewSample{view: c, kinds: s.Keys, stored: map[rowKey]any{}}
+		sample.replayedRows = replayedRows{c: c.unchecked(), seed: maphash.MakeSeed(), rows: map[rowKey]any{}}
+		sample.TrackOrder(func(string) bool { return false })
 		return sample
 	}
 	return s
+}
+
+// viewSample implements [viewcheck.Sample].
+type viewSample struct {
+	replayedRows
+	view   *compiled
+	kinds  viewcheck.Keys
+	keys   []rowKey
+	stored map[rowKey]any
+}
+
+func (s *viewSample) Load(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) error {
+	tenants, err := tenantsql.HasTenants(ctx, tx, s.view.view.ConsumerRef().Store)
+	if err != nil {
+		return err
+	}
+	c := s.view.in(tenants)
+	keys, err := c.sampleKeys(ctx, tx, first)
+	if err != nil {
+		return err
+	}
+	chosen := map[rowKey]bool{}
+	s.selected = func(k rowKey) bool { return chosen[k] }
+	for _, k := range keys {
+		if !chosen[k] {
+			s.keys, chosen[k] = append(s.keys, k), true
+		}
+	}
+	return c.readRows(ctx, tx, s.keys, s.stored)
+}
+
+func (s *viewSample) Keys() (keys []string) {
+	for _, k := range s.keys {
+		keys = append(keys, s.kinds.Stored(k.tenant, k.key))
+	}
+	return keys
+}
+
+func (s *viewSample) Compare() (all []viewcheck.Comparison) {
+	lossy := s.view.settle(s.rows)
+	for _, k := range s.keys {
+		got, stored := s.stored[k]
+		want, expected := s.rows[k]
+		same := stored == expected && (!stored || s.view.sameState(got, want))
+		all = append(all, viewcheck.Comparison{Key: s.kinds.Stored(k.tenant, k.key), Different: !same, Lossy: lossy, Shared: s.origins[k].several})
+	}
+	return all
 }
 
 func (c *compiled) keyKinds() viewcheck.Keys {

@@ -109,17 +109,20 @@ func TableName(name string, version int) string { return fmt.Sprintf("%s_v%d", n
 
 func typeName(t reflect.Type) string { return cmp.Or(t.Name(), t.String()) }
 
+// Join joins the results of f for all columns.
+func (cs Columns) Join(sep string, f func(i int, c *Column) string) string {
+	out := make([]string, len(cs))
+	for i := range cs {
+		out[i] = f(i, &cs[i])
+	}
+	return strings.Join(out, sep)
+}
+
 // build sets the fingerprint and the SQL statements. The fingerprint is stored in the database, so its format must not
 // change.
 func (t *Table) build() {
 	both := t.Columns()
-	list := func(columns Columns, sep string, f func(i int, c *Column) string) string {
-		out := make([]string, len(columns))
-		for i := range columns {
-			out[i] = f(i, &columns[i])
-		}
-		return strings.Join(out, sep)
-	}
+	list := Columns.Join
 	quoted := func(_ int, c *Column) string { return c.quoted() }
 	arrays := func(i int, c *Column) string { return c.parameter(i) }
 	alias := func(i int, _ *Column) string { return fmt.Sprintf("c%d", i) }
@@ -190,12 +193,7 @@ func (t *Table) build() {
 
 // KeysSQL selects the keys of the arguments of LoadSQL, with the names and types of their columns.
 func (t *Table) KeysSQL() string {
-	columns := make([]string, len(t.Keys))
-	for i := range t.Keys {
-		c := &t.Keys[i]
-		columns[i] = c.Cast("unnest("+c.parameter(i)+")") + " AS " + c.quoted()
-	}
-	return "SELECT " + strings.Join(columns, ", ")
+	return "SELECT " + t.Keys.Join(", ", func(i int, c *Column) string { return c.Cast("unnest("+c.parameter(i)+")") + " AS " + c.quoted() })
 }
 
 // SkipEqualRows changes UpsertSQL, so that it does not rewrite a row that already has the same values.

@@ -129,7 +129,7 @@ func (r Rehearsal) compare(ctx context.Context, tx pgx.Tx, b versions.Build, o *
 		o.Personal = o.Personal || slices.ContainsFunc(events, func(e eventstore.RecordedEvent) bool { return personal.IsEnvelope(e.Data) })
 	}
 	c.progress = r.Progress
-	if r.Tenant != "" && !c.Table.PerTenant {
+	if r.Tenant != "" && !c.Table.PerTenant() {
 		return ErrGlobal
 	} else if r.Tenant != "" {
 		c.Table.tenant = r.Tenant
@@ -160,9 +160,9 @@ func (r Rehearsal) compare(ctx context.Context, tx pgx.Tx, b versions.Build, o *
 
 // useStored prepares c for a comparison with the table of its build.
 func (r Rehearsal) useStored(ctx context.Context, tx pgx.Tx, c *comparison, o *Outcome) (err error) {
-	c.Table.Name = tableOf(c.Build)
+	c.Table.Stored = tableOf(c.Build)
 	c.Build.Types = nil
-	if err := tenantsql.RequireAllRows(ctx, tx, c.Build.Store, c.Table.Name); err != nil {
+	if err := tenantsql.RequireAllRows(ctx, tx, c.Build.Store, c.Table.Stored); err != nil {
 		return err
 	}
 	c.applied, err = c.readApplied(ctx, tx)
@@ -195,7 +195,7 @@ func (r Rehearsal) readLateKeys(ctx context.Context, tx pgx.Tx, w Worker, o *Out
 		return nil, err
 	}
 	// A dead letter can block its whole tenant, whose events a global view then applies late.
-	o.anyOrder = unordered || len(failed) == maxLateKeys || r.HasTenants && !w.Table.PerTenant
+	o.anyOrder = unordered || len(failed) == maxLateKeys || r.HasTenants && !w.Table.PerTenant()
 	slices.Sort(failed)
 	return func(key string) bool {
 		_, found := slices.BinarySearch(failed, key)
@@ -236,15 +236,15 @@ SELECT a.attname::text, EXISTS (SELECT FROM pg_index i WHERE i.indrelid = a.attr
 // returns them together with the columns that only the stored table has.
 func (t *Table) restrictToStored(ctx context.Context, db pgsql.DB) (omitted []string, sameKey bool, _ error) {
 	var names, types []string
-	for _, c := range slices.Concat(t.Keys, t.Values) {
+	for _, c := range t.Columns() {
 		names = append(names, c.Name)
-		types = append(types, c.Type)
+		types = append(types, c.SQL)
 	}
 	var name string
 	var isKey, matches bool
 	var keys, values []string
 	sameKey = true
-	rows, _ := db.Query(ctx, storedColumnsSQL, t.Name, names, types)
+	rows, _ := db.Query(ctx, storedColumnsSQL, t.Stored, names, types)
 	_, err := pgx.ForEachRow(rows, []any{&name, &isKey, &matches}, func() error {
 		switch {
 		case isKey:
@@ -260,11 +260,11 @@ func (t *Table) restrictToStored(ctx context.Context, db pgsql.DB) (omitted []st
 	if err != nil || !sameKey || len(keys) != len(t.Keys) {
 		return nil, false, err
 	}
-	for i, c := range t.Values {
+	for _, c := range t.Values {
 		if !slices.Contains(values, c.Name) {
-			t.Values[i].omitted = true
 			omitted = append(omitted, c.Name)
 		}
 	}
+	t.omitted = omitted
 	return slices.Compact(slices.Sorted(slices.Values(omitted))), true, nil
 }

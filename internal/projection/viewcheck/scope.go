@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -45,7 +46,7 @@ type scope struct {
 func (w Worker) narrowest(ctx context.Context) (string, error) {
 	lacksFold := slices.ContainsFunc(w.Build.Types, func(t string) bool { return !slices.Contains(w.Types, t) })
 	byStream := !lacksFold && (w.Keys.all(StreamID) || w.Keys.all(StreamName))
-	if !byStream && !w.Table.PerTenant {
+	if !byStream && !w.Table.PerTenant() {
 		return Everything, nil
 	}
 	switch own, err := w.readsLog(ctx); {
@@ -83,10 +84,10 @@ func (w Worker) streamScope(ctx context.Context, streams []string) (scope, error
 	for _, name := range streams {
 		category, id, _ := strings.Cut(name, "-")
 		var tenant string
-		if w.Table.PerTenant {
+		if w.Table.PerTenant() {
 			tenant = tenancy.OfKey(name)
 		}
-		if w.Table.PerTenant && tenant == "" {
+		if w.Table.PerTenant() && tenant == "" {
 			return scope{width: Everything}, nil
 		}
 		key := tenancy.Trim(tenant, id)
@@ -100,7 +101,7 @@ func (w Worker) streamScope(ctx context.Context, streams []string) (scope, error
 	switch {
 	case width == OneTenant:
 		return w.rowsOfTenants(tenants), nil
-	case w.Table.PerTenant:
+	case w.Table.PerTenant():
 		return scope{width: width, streams: w.streamsOfKeys(stored), keysSQL: "SELECT * FROM unnest($1::text[], $2::text[])", args: []any{tenants, keys}}, nil
 	}
 	return scope{width: width, streams: w.streamsOfKeys(stored), keysSQL: "SELECT unnest($1::text[])", args: []any{keys}}, nil
@@ -109,7 +110,7 @@ func (w Worker) streamScope(ctx context.Context, streams []string) (scope, error
 // tenantScope returns the narrowest scope that has all rows that the events of a tenant can change.
 func (w Worker) tenantScope(ctx context.Context, tenant string) (scope, error) {
 	width, err := w.narrowest(ctx)
-	if err != nil || width == Everything || !w.Table.PerTenant {
+	if err != nil || width == Everything || !w.Table.PerTenant() {
 		return scope{width: Everything}, err
 	}
 	return w.rowsOfTenants([]string{tenant}), nil
@@ -127,7 +128,7 @@ func (w Worker) keyScope(ctx context.Context, key string) (scope, error) {
 		return s, w.Table.badKey(key, err)
 	}
 	var tenant string
-	if w.Table.PerTenant {
+	if w.Table.PerTenant() {
 		tenant = first
 	}
 	width, err := w.narrowest(ctx)
@@ -146,10 +147,10 @@ func (w Worker) keyScope(ctx context.Context, key string) (scope, error) {
 func (t Table) badKey(key string, cause error) error {
 	const dataException = "22"
 	if failure, ok := errors.AsType[*pgconn.PgError](cause); cause == nil || ok && strings.HasPrefix(failure.Code, dataException) {
-		cause = fmt.Errorf("does not fit the key columns (%s)", join(t.Keys, func(_ int, c Column) string { return c.Name + " " + c.Wire }))
+		cause = fmt.Errorf("does not fit the key columns (%s)", join(t.Keys, func(_ int, c *mapping.Column) string { return c.Name + " " + c.Transport }))
 	}
 	remedy := "write it as verify reports it, a composite key as a JSON array"
-	if t.PerTenant {
+	if t.PerTenant() {
 		remedy += " that starts with the tenant; the CLI also takes --tenant NAME"
 	}
 	return fmt.Errorf("key %q: %w: %s", key, cause, remedy)

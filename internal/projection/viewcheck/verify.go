@@ -226,10 +226,10 @@ func (c comparison) compareChunk(ctx context.Context, tx pgx.Tx, chunk Chunk) er
 			if !missing && changed[i] {
 				d.Kind = changedRow
 				d.Columns = append(d.Columns, column.Name)
-				onlyDocuments = onlyDocuments && column.Document
+				onlyDocuments = onlyDocuments && column.IsDocument()
 			}
 		}
-		if onlyDocuments && (c.decodesDocuments || c.Table.KeepsEmpty) {
+		if onlyDocuments && (c.decodesDocuments || c.Table.KeepsEmpty()) {
 			doubtful[n-1] = d
 		} else {
 			c.found(d, chunk.Unordered(n-1))
