@@ -107,8 +107,8 @@ func (p *handlerPlan) runTapped(ctx context.Context, tx pgx.Tx) error {
 	if err := p.runDistinct(ctx, tap); err != nil {
 		return err
 	}
-	if p.h.guard == nil || p.h.guard.Pool == nil || p.h.inline {
-		return p.h.reads.Record(ctx, tap, tx)
+	if p.h.guard == nil {
+		return p.h.reads.Record(ctx, tap, nil)
 	}
 	return p.h.reads.Record(ctx, tap, p.h.guard.Pool)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/replay"
@@ -36,7 +37,10 @@ type applier[S any] struct {
 	tenant      string      // the owner of all items, or empty
 	callsOnFire bool
 	history     int64 // the events up to this position count as moved
-	reads       *fireReads
+	// reads records whether OnFire reads streams or other read models. Erasures then name the window, because a rebuild
+	// does not replace what OnFire has written.
+	reads      *handlertx.Reads
+	background *pgxpool.Pool // nil if the batch's transaction also installs the build
 }
 
 // statements holds the SQL of one build.
@@ -367,5 +371,5 @@ func (a *applier[S]) callOnFire(ctx context.Context, tx pgx.Tx, row Row[S]) (err
 	if err := consumer.CheckOpen(tx); err != nil {
 		return err
 	}
-	return a.reads.record(ctx, tap)
+	return a.reads.Record(ctx, tap, a.background)
 }

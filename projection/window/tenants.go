@@ -44,7 +44,7 @@ func (p *plan[S]) split() (plans []*plan[S]) {
 		moved := p.spec.isMoved(it.event)
 		own := latest[tenant]
 		if own == nil || own.moved != moved {
-			own = &plan[S]{applier: &applier[S]{View: p.View, statements: *sql, tenant: tenant, callsOnFire: p.callsOnFire, reads: p.reads}, moved: moved}
+			own = &plan[S]{applier: &applier[S]{View: p.View, statements: *sql, tenant: tenant, callsOnFire: p.callsOnFire, reads: p.reads, background: p.background}, moved: moved}
 			own.mustFinish = hasTenants || len(plans) > 0
 			latest[tenant], plans = own, append(plans, own)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/projection/extension"
+	"github.com/daybook-go/daybook/internal/projection/handlertx"
 	"github.com/daybook-go/daybook/internal/projection/mapping"
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/projection/wire"
@@ -62,7 +63,8 @@ func New[S any](cfg Config[S]) *View[S] {
 		LacksLateRule: cfg.Late == 0, MayEmit: cfg.OnFire != nil, Effects: int(cfg.Effects),
 		Bind: func(schema string, active bool, history int64, background *pgxpool.Pool) consumer.Applier {
 			bound := v.bind(schema, active)
-			bound.history, bound.reads = history, newFireReads(registry.Ref(v.ConsumerRef()), background)
+			bound.history, bound.background = history, background
+			bound.reads = &handlertx.Reads{Ref: registry.Ref(v.ConsumerRef()), Untraced: true}
 			return bound
 		},
 	}

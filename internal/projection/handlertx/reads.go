@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/copies"
@@ -82,9 +83,9 @@ func (t *Tap) note(list *[]string, source string) {
 	}
 }
 
-// Record inspects a batch that has succeeded, and stores its findings through db before the batch commits. For an
-// inline projection, db is the batch's transaction.
-func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
+// Record inspects a batch that has succeeded, and stores its findings through background before the batch commits. It
+// uses the batch's transaction for an inline projection, and if background is nil.
+func (r *Reads) Record(ctx context.Context, t *Tap, background *pgxpool.Pool) error {
 	t.mu.Lock()
 	noted, reads := slices.Clone(t.sources), slices.Clone(t.reads)
 	t.mu.Unlock()
@@ -107,6 +108,10 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	if sources = append(sources, found.sources...); err == nil && (len(sources) > 0 || found.writesOutside) {
 		if r.Untraced {
 			sources = []string{versions.UntracedSource}
+		}
+		var db pgsql.DB = background
+		if background == nil || r.Inline {
+			db = t.Tx
 		}
 		recorded, err = versions.RecordSources(ctx, db, r.Ref, sources, found.writesOutside)
 	}
