@@ -123,7 +123,7 @@ func (p *Projections) Throttle(ctx context.Context, name string, eventsPerSecond
 	})
 }
 
-func (p *Projections) changeVersion(ctx context.Context, verb, name string, version int, f func(context.Context, versions.Beginner, registry.Ref) error) error {
+func (p *Projections) changeVersion(ctx context.Context, verb, name string, version int, f func(context.Context, pgsql.Beginner, registry.Ref) error) error {
 	return p.withBuilds(ctx, verb, name, func([]versions.Build) error {
 		return f(ctx, p.recording(verb, name, version), registry.Ref{Store: p.schema, Name: name, Version: version})
 	})

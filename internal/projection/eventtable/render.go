@@ -20,6 +20,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -66,7 +67,7 @@ func (r *renderer) render(v reflect.Value, depth int) any {
 	case v.Type() == reflect.TypeFor[json.Number]() && jsonbNumber.MatchString(v.String()) && (!r.quoteLong || fits64Bits(v.String())):
 		return json.Number(v.String())
 	case kind == reflect.String:
-		return cleanText(v.String())
+		return safetext.Clean(v.String())
 	case kind == reflect.Bool:
 		return v.Bool()
 	case v.CanInt():
@@ -95,11 +96,6 @@ func (r *renderer) render(v reflect.Value, depth int) any {
 		return object
 	}
 	return fmt.Sprint(v) // a complex number of a custom codec
-}
-
-// cleanText replaces the bytes that jsonb rejects.
-func cleanText(text string) string {
-	return strings.ReplaceAll(strings.ToValidUTF8(text, "\ufffd"), "\x00", "\ufffd")
 }
 
 func (r *renderer) renderMap(v reflect.Value, depth int) map[string]any {
@@ -173,7 +169,7 @@ func fieldsOf(t reflect.Type) (fields []field) {
 		case embedded && name == "" && !marshalsItself(f.Type), f.Tag.Get("protobuf_oneof") != "":
 			fields = append(fields, field{index: f.Index[0]})
 		default:
-			fields = append(fields, field{f.Index[0], cleanText(cmp.Or(name, f.Name))})
+			fields = append(fields, field{f.Index[0], safetext.Clean(cmp.Or(name, f.Name))})
 		}
 	}
 	return fields

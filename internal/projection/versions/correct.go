@@ -11,7 +11,7 @@ import (
 
 // Correct starts a rebuild of a version whose rows differ from a replay by this executable. It does so only once, because
 // no rebuild cures a fold that is not pure. later is true if the version is paused, or another build is under way.
-func Correct(ctx context.Context, pool Beginner, audited Build) (started, later bool, err error) {
+func Correct(ctx context.Context, pool pgsql.Beginner, audited Build) (started, later bool, err error) {
 	err = Transact(ctx, pool, audited.Store, audited.Name, func(tx pgx.Tx, builds []Build) error {
 		active, _ := ActiveOf(builds)
 		_, pending := Pending(builds)

@@ -22,7 +22,7 @@ const definedSQL = `(pg_has_role(s.relowner, c.relowner, 'USAGE') AND obj_descri
 
 // DeferIndexes drops the declared indexes of the view b, if it is still building and its table is empty. It keeps unique
 // indexes, and those that were made by hand. It waits only briefly for locks, and fails in the same way while pg_dump runs.
-func (b Build) DeferIndexes(ctx context.Context, pool Beginner) error {
+func (b Build) DeferIndexes(ctx context.Context, pool pgsql.Beginner) error {
 	return transactOnce(ctx, pool, b.Store, b.Name, func(tx pgx.Tx, builds []Build) error {
 		if now, _ := Find(builds, b.Version); now.Role != Building || now.Complete || now.Generation != b.Generation {
 			return nil

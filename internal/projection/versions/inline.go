@@ -83,7 +83,7 @@ func StartQueues(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (start
 
 // QueueActive starts the queue of the active version of an inline view, so that the view also receives the events of a
 // process that lacks its definition. It does nothing if the version already has a queue.
-func QueueActive(ctx context.Context, pool Beginner, store, name string) error {
+func QueueActive(ctx context.Context, pool pgsql.Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		active, _ := ActiveOf(builds)
 		if !active.FoldsDirectly() {

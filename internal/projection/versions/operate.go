@@ -25,7 +25,7 @@ func refuse(format string, args ...any) error {
 const pausedByOperator = "paused by an operator"
 
 // Pause stops the workers of a version and its shadow. Version 0 selects all versions that can be paused.
-func Pause(ctx context.Context, pool Beginner, ref registry.Ref) error {
+func Pause(ctx context.Context, pool pgsql.Beginner, ref registry.Ref) error {
 	return forEach(ctx, pool, ref, func(tx pgx.Tx, b Build) error {
 		switch {
 		case !b.canPause():
@@ -38,7 +38,7 @@ func Pause(ctx context.Context, pool Beginner, ref registry.Ref) error {
 }
 
 // Resume restarts a paused or stopped version and its shadow. Version 0 selects all versions that can be resumed.
-func Resume(ctx context.Context, pool Beginner, ref registry.Ref) error {
+func Resume(ctx context.Context, pool pgsql.Beginner, ref registry.Ref) error {
 	return forEach(ctx, pool, ref, func(tx pgx.Tx, b Build) error {
 		switch {
 		case b.Overwritten:
@@ -54,7 +54,7 @@ func Resume(ctx context.Context, pool Beginner, ref registry.Ref) error {
 
 // forEach calls f for the builds that ref selects. If f returns [ErrRefused] for some builds, forEach ignores that,
 // unless f refuses all of them.
-func forEach(ctx context.Context, pool Beginner, ref registry.Ref, f func(pgx.Tx, Build) error) error {
+func forEach(ctx context.Context, pool pgsql.Beginner, ref registry.Ref, f func(pgx.Tx, Build) error) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		refusal := refuseUnknown(ref)
 		for _, b := range builds {
@@ -91,7 +91,7 @@ func resume(ctx context.Context, tx pgx.Tx, b Build) error {
 
 // Request asks for a switch to a version, and replaces any earlier request. Version 0 selects the build that [Pending]
 // returns.
-func Request(ctx context.Context, pool Beginner, ref registry.Ref) error {
+func Request(ctx context.Context, pool pgsql.Beginner, ref registry.Ref) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
 		if ref.Version == 0 {
@@ -107,7 +107,7 @@ func Request(ctx context.Context, pool Beginner, ref registry.Ref) error {
 }
 
 // Rollback asks for a switch to the lower version that was active last.
-func Rollback(ctx context.Context, pool Beginner, store, name string) error {
+func Rollback(ctx context.Context, pool pgsql.Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		active, _ := ActiveOf(builds)
 		previous := predecessor(builds, active)
@@ -165,7 +165,7 @@ func withdraw(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
 
 // Cancel cancels a projection's pending rebuild or switch. A shadow is deleted. A request to return to a retired
 // version is withdrawn. A new version is paused, and no longer becomes active automatically.
-func Cancel(ctx context.Context, pool Beginner, store, name string) error {
+func Cancel(ctx context.Context, pool pgsql.Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Pending(builds)
 		active, _ := ActiveOf(builds)
@@ -188,7 +188,7 @@ func Cancel(ctx context.Context, pool Beginner, store, name string) error {
 
 // Drop deletes a version that is not deployed. An active version must be paused and must be the only version. Its
 // shadow and SQL views are deleted with it.
-func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
+func Drop(ctx context.Context, pool pgsql.Beginner, ref registry.Ref) error {
 	err := Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
 		switch {
@@ -252,7 +252,7 @@ SELECT coalesce(string_agg(DISTINCT n.reader, ', '), '') FROM unnest($1::text[],
 }
 
 // Throttle limits the events per second of a projection's inactive builds. 0 removes the limit.
-func Throttle(ctx context.Context, pool Beginner, store, name string, eventsPerSecond int) error {
+func Throttle(ctx context.Context, pool pgsql.Beginner, store, name string, eventsPerSecond int) error {
 	return forEach(ctx, pool, registry.Ref{Store: store, Name: name}, func(tx pgx.Tx, b Build) error {
 		return update(ctx, tx, b.Ref, "throttle = $3", eventsPerSecond)
 	})

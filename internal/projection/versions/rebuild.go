@@ -33,7 +33,7 @@ func Pending(builds []Build) (Build, bool) {
 
 // Rebuild resumes the pending build of a projection and retries its failed events. If there is none, it starts a shadow
 // of the active version.
-func Rebuild(ctx context.Context, pool Beginner, store, name string) error {
+func Rebuild(ctx context.Context, pool pgsql.Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		active, ok := ActiveOf(builds)
 		if !ok {

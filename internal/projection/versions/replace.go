@@ -164,7 +164,7 @@ func refuseForeignObjects(ctx context.Context, tx pgx.Tx, builds []Build) error 
 
 // Remove drops all versions of a projection that the code no longer has. If their tables are unknown, or other objects
 // depend on them, it pauses them instead and returns the reason.
-func Remove(ctx context.Context, pool Beginner, store, name string) (kept string, err error) {
+func Remove(ctx context.Context, pool pgsql.Beginner, store, name string) (kept string, err error) {
 	err = Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		kept = ""
 		err := pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return dropAll(ctx, tx, builds) })

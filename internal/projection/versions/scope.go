@@ -53,7 +53,7 @@ func (m Marks) Clear(ctx context.Context, tx pgx.Tx, b Build) error {
 
 // Interrupt rejects all rows of b that have been computed but not written: those of running batches by a fence, and those
 // of repairs and rebuilds in place by a new generation.
-func Interrupt(ctx context.Context, pool Beginner, b Build) error {
+func Interrupt(ctx context.Context, pool pgsql.Beginner, b Build) error {
 	return Transact(ctx, pool, b.Store, b.Name, func(tx pgx.Tx, _ []Build) error {
 		if err := registry.Fence(ctx, tx, b.Ref); err != nil {
 			return err

@@ -35,7 +35,7 @@ SELECT array_agg(format('%I.%I', $1::text, c.relname) ORDER BY c.oid)
 // PurgeTenant deletes a tenant's rows from every version and shadow of every projection. No worker may still be able to
 // read the tenant's events. Some projections may hold more of the tenant's data, which only a rebuild removes: global
 // views, and handler projections that have a table without the column tenant, or no Tables. [MarkDeletion] finds those.
-func PurgeTenant(ctx context.Context, pool Beginner, db pgsql.DB, store, tenant string) error {
+func PurgeTenant(ctx context.Context, pool pgsql.Beginner, db pgsql.DB, store, tenant string) error {
 	all, err := List(ctx, db, store)
 	if err != nil {
 		return err

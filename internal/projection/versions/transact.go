@@ -10,18 +10,13 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Beginner starts transactions, as a *pgxpool.Pool does.
-type Beginner interface {
-	BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
-}
-
 // Transact calls f with the projection's builds, in a transaction that excludes other changes to them. If f has to wait
 // for a lock, the transaction is rolled back and retried until ctx ends.
-func Transact(ctx context.Context, pool Beginner, store, name string, f func(tx pgx.Tx, builds []Build) error) error {
+func Transact(ctx context.Context, pool pgsql.Beginner, store, name string, f func(tx pgx.Tx, builds []Build) error) error {
 	return pgsql.RetryContention(ctx, func() error { return transactOnce(ctx, pool, store, name, f) })
 }
 
-func transactOnce(ctx context.Context, pool Beginner, store, name string, f func(pgx.Tx, []Build) error) error {
+func transactOnce(ctx context.Context, pool pgsql.Beginner, store, name string, f func(pgx.Tx, []Build) error) error {
 	return pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		// Readers queue behind a waiting DDL statement, so the lock timeout bounds their delay.
 		if _, err := tx.Exec(ctx, pgsql.ShortLockWaitSQL); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // sqlValue is a pointer to a type that converts itself for database/sql.
@@ -67,7 +68,7 @@ func convertedCodec[T any](
 	w.Normalize = func(v reflect.Value) error {
 		stored, err := encode(v)
 		if text, ok := any(&stored).(*string); ok && isBadText(err) {
-			*text = repairText(*text)
+			*text = safetext.Clean(*text)
 		} else if err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // A customer's text must not halt a view, so a row gets U+FFFD in place of what PostgreSQL cannot store. That does not apply
@@ -15,14 +16,10 @@ import (
 
 func isBadText(err error) bool { return errors.Is(err, errZeroByte) || errors.Is(err, errNotUTF8) }
 
-func repairText(s string) string {
-	return strings.ReplaceAll(strings.ToValidUTF8(s, "\ufffd"), "\x00", "\ufffd")
-}
-
 var zeroEscapes = strings.NewReplacer(`\\`, `\\`, `\u0000`, `\ufffd`)
 
 // repairJSON is for the output of a type's own marshal method.
-func repairJSON(data []byte) []byte { return []byte(zeroEscapes.Replace(repairText(string(data)))) }
+func repairJSON(data []byte) []byte { return []byte(zeroEscapes.Replace(safetext.Clean(string(data)))) }
 
 // repairStrings repairs the strings in v, and reports whether there was a bad one. It changes no memory that v refers to.
 func repairStrings(v reflect.Value) (repaired bool, err error) {
@@ -40,7 +37,7 @@ func repairStrings(v reflect.Value) (repaired bool, err error) {
 	}
 	roundtrip.Edit(v, func(part reflect.Value, _ roundtrip.Path) bool {
 		if part.Kind() == reflect.String {
-			part.SetString(repairText(part.String()))
+			part.SetString(safetext.Clean(part.String()))
 		}
 		return true
 	})

@@ -11,6 +11,8 @@ import (
 	"unicode"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 var (
@@ -137,7 +139,7 @@ func stringCodec() Codec {
 		func(s string, v reflect.Value) error { v.SetString(s); return nil })
 	w.Normalize = func(v reflect.Value) error {
 		if CheckText(v.String()) != nil {
-			v.SetString(repairText(v.String()))
+			v.SetString(safetext.Clean(v.String()))
 		}
 		return nil
 	}
