@@ -28,14 +28,9 @@ type Checker struct {
 	Accept []string
 }
 
-// Check returns an error for each new name that clearly replaces a stored name. It writes nothing. The returned
-// function saves the registered names; call it once the application is certain to start.
-func (c Checker) Check(ctx context.Context) (record func() error, err error) {
-	_, record, err = c.CheckWithRenames(ctx)
-	return record, err
-}
-
-// CheckWithRenames is [Checker.Check], and also returns the findings of [Checker.Renames] that it does not refuse.
+// CheckWithRenames returns an error for each new name that clearly replaces a stored name, and the findings of
+// [Checker.Renames] that it does not refuse. It writes nothing. The returned function saves the registered names; call
+// it once the application is certain to start.
 func (c Checker) CheckWithRenames(ctx context.Context) (found []finding.Finding, record func() error, err error) {
 	state, row, err := c.compare(ctx)
 	if err != nil {
@@ -57,7 +52,7 @@ func (c Checker) CheckWithRenames(ctx context.Context) (found []finding.Finding,
 		if saved, err := c.save(ctx, state, row); saved || err != nil {
 			return err
 		}
-		record, err := c.Check(ctx)
+		_, record, err := c.CheckWithRenames(ctx)
 		if err != nil {
 			return err
 		}
