@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
@@ -23,7 +24,7 @@ type InvalidArgFunc func(field string, v any, reason, remedy string) error
 func NewMsgpack(invalid InvalidArgFunc) *Msgpack { return newMsgpack(dialectMsgpack, invalid) }
 
 func newMsgpack(d dialect, invalid InvalidArgFunc) *Msgpack {
-	variants := new([upcast.AsCommand + 1]upcast.Codec)
+	variants := new([upcast.AsCommand + 1]upcast.FieldCodec)
 	for use := range variants {
 		variants[use] = &Msgpack{planner{dialect: d, use: upcast.Use(use), variants: variants, invalid: invalid}}
 	}
@@ -31,7 +32,7 @@ func newMsgpack(d dialect, invalid InvalidArgFunc) *Msgpack {
 }
 
 func NewJSON(invalid InvalidArgFunc) *JSON {
-	variants := new([upcast.AsCommand + 1]upcast.Codec)
+	variants := new([upcast.AsCommand + 1]upcast.FieldCodec)
 	for use := range variants {
 		variants[use] = &JSON{planner{dialect: dialectJSON, use: upcast.Use(use), variants: variants, invalid: invalid}}
 	}
@@ -41,11 +42,14 @@ func NewJSON(invalid InvalidArgFunc) *JSON {
 // For implements upcast.Annotator.
 func (p *planner) For(use upcast.Use) upcast.Codec { return p.variants[use] }
 
+// codec returns the codec that p is part of.
+func (p *planner) codec() upcast.FieldCodec { return p.variants[p.use] }
+
 // planner builds and caches the plans of one codec.
 type planner struct {
 	dialect  dialect
 	use      upcast.Use
-	variants *[upcast.AsCommand + 1]upcast.Codec // the codec for each use
+	variants *[upcast.AsCommand + 1]upcast.FieldCodec // the codec for each use
 	invalid  InvalidArgFunc
 	plans    sync.Map // reflect.Type -> *planResult
 	personal sync.Map // *plan -> *personalPlan
@@ -83,8 +87,6 @@ func CheckType(c any, t reflect.Type) error {
 	return nil
 }
 
-var _, _ upcast.FieldCodec = (*Msgpack)(nil), (*JSON)(nil)
-
 // planOf returns the plan of t, and builds it on first use.
 func (p *planner) planOf(t reflect.Type) (*plan, error) {
 	slot := &p.fastCache[reflect.ValueOf(t).Pointer()%uintptr(len(p.fastCache))]
@@ -118,9 +120,7 @@ func (p *planner) encodeSource(v any) (reflect.Value, *plan, error) {
 		return value, nil, err
 	}
 	if plan.needsAddr && !value.CanAddr() {
-		addressable := reflect.New(value.Type()).Elem()
-		addressable.Set(value)
-		value = addressable
+		value = roundtrip.Copy(value)
 	}
 	return value, plan, nil
 }

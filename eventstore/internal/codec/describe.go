@@ -10,28 +10,23 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	shapes "github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // Shape implements [shapes.Describer].
-func (c *Msgpack) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Marshal, c.Unmarshal) }
-
-// Shape implements [shapes.Describer].
-func (c *JSON) Shape(t reflect.Type) *shapes.Node { return c.describe(t, c.Marshal, c.Unmarshal) }
-
-func (p *planner) describe(t reflect.Type, marshal func(any) ([]byte, error), unmarshal func([]byte, any) error) *shapes.Node {
+func (p *planner) Shape(t reflect.Type) *shapes.Node {
 	root, err := p.planOf(t)
 	if err != nil {
 		return &shapes.Node{Kind: shapes.Refused, Reads: func([]byte) bool { return false }}
 	}
-	return describer{p.dialect == dialectJSON, marshal, unmarshal, map[*plan]*shapes.Node{}}.nodeOf(root)
+	return describer{p.dialect == dialectJSON, p.codec(), map[*plan]*shapes.Node{}}.nodeOf(root)
 }
 
 // describer converts plans to shapes.
 type describer struct {
-	json      bool
-	marshal   func(any) ([]byte, error)
-	unmarshal func([]byte, any) error
-	nodes     map[*plan]*shapes.Node
+	json  bool
+	codec upcast.Codec
+	nodes map[*plan]*shapes.Node
 }
 
 func (d describer) nodeOf(p *plan) *shapes.Node {
@@ -88,7 +83,7 @@ func (d describer) holdsNil(p *plan) (holds bool) {
 		return d.holdsNil(p.elem)
 	case shapeMarshaler:
 		defer func() { _ = recover() }() // an application's marshal method may panic on the zero value
-		zero, _ := d.marshal(reflect.New(p.typ).Interface())
+		zero, _ := d.codec.Marshal(reflect.New(p.typ).Interface())
 		return string(zero) == "null" || bytes.Equal(zero, []byte{codeNil})
 	}
 	return false
@@ -141,7 +136,7 @@ func (d describer) scalarKind(p *plan) string {
 
 func (d describer) canDecode(data []byte, t reflect.Type) (ok bool) {
 	defer func() { _ = recover() }() // an application's unmarshal method may panic on another type's bytes
-	return d.unmarshal(data, reflect.New(t).Interface()) == nil
+	return d.codec.Unmarshal(data, reflect.New(t).Interface()) == nil
 }
 
 // losesText reports whether data holds text that silently decodes to the zero value of t, as an unknown enum name may.
@@ -149,13 +144,13 @@ func (d describer) canDecode(data []byte, t reflect.Type) (ok bool) {
 func (d describer) losesText(data []byte, t reflect.Type) (lost bool) {
 	defer func() { _ = recover() }() // as in canDecode
 	value := reflect.New(t)
-	if d.unmarshal(data, value.Interface()) != nil || !value.Elem().IsZero() {
+	if d.codec.Unmarshal(data, value.Interface()) != nil || !value.Elem().IsZero() {
 		return false
 	}
 	letters := func(data []byte) []byte {
 		return slices.DeleteFunc(slices.Clone(data), func(b byte) bool { return b|0x20 < 'a' || b|0x20 > 'z' })
 	}
-	zero, _ := d.marshal(value.Interface()) // if this fails, zero is empty and matches no text
+	zero, _ := d.codec.Marshal(value.Interface()) // if this fails, zero is empty and matches no text
 	return len(letters(data)) > 0 && !bytes.EqualFold(letters(data), letters(zero))
 }
 

@@ -157,7 +157,7 @@ func (c jsonCheck) members(p *plan, v reflect.Value, depth int) error {
 
 func (c *JSON) Unmarshal(data []byte, v any) error {
 	if personal.IsEnvelope(data) {
-		_, err := c.unmarshalEnvelope(c, data, v, nil, false)
+		_, err := c.unmarshalEnvelope(data, v, nil, false)
 		return err
 	}
 	value, p, err := c.decodeTarget(v)
@@ -206,8 +206,7 @@ func setTimes(p *plan, v reflect.Value, convert func(time.Time) time.Time) {
 		}
 	case shapeMap:
 		for _, key := range v.MapKeys() {
-			elem := reflect.New(p.elem.typ).Elem()
-			elem.Set(v.MapIndex(key))
+			elem := roundtrip.Copy(v.MapIndex(key))
 			setTimes(p.elem, elem, convert)
 			v.SetMapIndex(key, elem)
 		}

@@ -214,9 +214,7 @@ func appendMap(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) {
 		}
 		value := v.MapIndex(pair.key)
 		if p.elem.needsAddr {
-			copied := reflect.New(value.Type()).Elem()
-			copied.Set(value)
-			value = copied
+			value = roundtrip.Copy(value)
 		}
 		var err error
 		if b, err = appendValue(append(b, pair.bytes...), p.elem, value, depth); err != nil {

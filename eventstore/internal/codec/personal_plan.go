@@ -14,17 +14,10 @@ import (
 
 // personalPlan describes the personal fields of one Go type, including those of nested structs.
 type personalPlan struct {
-	codec   fieldCodec
+	codec   upcast.Codec
 	json    bool
 	structs map[*plan]*personalStruct
 	errs    []error
-}
-
-// fieldCodec is implemented by Msgpack and JSON.
-type fieldCodec interface {
-	Marshal(v any) ([]byte, error)
-	Unmarshal(data []byte, v any) error
-	UnmarshalFields(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error)
 }
 
 type personalStruct struct {
@@ -40,24 +33,19 @@ type personalField struct {
 }
 
 // CheckPersonal implements personal.Locator.
-func (c *Msgpack) CheckPersonal(t reflect.Type) error { return c.checkPersonal(c, t) }
-
-// CheckPersonal implements personal.Locator.
-func (c *JSON) CheckPersonal(t reflect.Type) error { return c.checkPersonal(c, t) }
-
-func (p *planner) checkPersonal(c fieldCodec, t reflect.Type) error {
+func (p *planner) CheckPersonal(t reflect.Type) error {
 	root, err := p.planOf(t)
 	if err != nil {
 		return err
 	}
-	return errors.Join(p.personalPlanOf(c, root).errs...)
+	return errors.Join(p.personalPlanOf(root).errs...)
 }
 
-func (p *planner) personalPlanOf(c fieldCodec, root *plan) *personalPlan {
+func (p *planner) personalPlanOf(root *plan) *personalPlan {
 	if known, ok := p.personal.Load(root); ok {
 		return known.(*personalPlan)
 	}
-	built := &personalPlan{codec: c, json: p.dialect == dialectJSON, structs: map[*plan]*personalStruct{}}
+	built := &personalPlan{codec: p.codec(), json: p.dialect == dialectJSON, structs: map[*plan]*personalStruct{}}
 	built.add(scope{plan: root}, "", map[scope]bool{})
 	p.personal.Store(root, built)
 	return built

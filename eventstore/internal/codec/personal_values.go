@@ -15,21 +15,12 @@ import (
 )
 
 // LocatePersonal implements personal.Locator.
-func (c *Msgpack) LocatePersonal(v any, data []byte) ([]personal.Value, error) {
-	return c.locate(c, v, data)
-}
-
-// LocatePersonal implements personal.Locator.
-func (c *JSON) LocatePersonal(v any, data []byte) ([]personal.Value, error) {
-	return c.locate(c, v, data)
-}
-
-func (p *planner) locate(c fieldCodec, v any, data []byte) ([]personal.Value, error) {
+func (p *planner) LocatePersonal(v any, data []byte) ([]personal.Value, error) {
 	value, root, err := p.encodeSource(v)
 	if err != nil {
 		return nil, err
 	}
-	l := locator{personalPlan: p.personalPlanOf(c, root), data: data}
+	l := locator{personalPlan: p.personalPlanOf(root), data: data}
 	err = l.walk(root, value, member{end: len(data)}, reflect.Value{})
 	return l.values, err
 }
@@ -213,7 +204,7 @@ func jsonMembers(data []byte, start int, _ shape) (members []member, err error) 
 
 // unmarshalEnvelope implements UnmarshalFields for an envelope, which is a payload with marked or encrypted personal
 // values.
-func (p *planner) unmarshalEnvelope(c fieldCodec, data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
+func (p *planner) unmarshalEnvelope(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
 	plain, forgotten, err := personal.Reveal(data)
 	if err != nil {
 		return nil, err
@@ -221,13 +212,13 @@ func (p *planner) unmarshalEnvelope(c fieldCodec, data []byte, v any, renames up
 	if personal.IsEnvelope(plain) {
 		return nil, personal.ErrTampered
 	}
-	dropped, err := c.UnmarshalFields(plain, v, renames, report)
+	dropped, err := p.codec().UnmarshalFields(plain, v, renames, report)
 	if err != nil || len(forgotten) == 0 {
 		return dropped, err
 	}
 	value, root, err := p.encodeSource(v)
 	if err == nil {
-		p.personalPlanOf(c, root).applyErasure(root, value, reflect.Value{}, forgotten)
+		p.personalPlanOf(root).applyErasure(root, value, reflect.Value{}, forgotten)
 	}
 	return dropped, err
 }

@@ -18,18 +18,6 @@ const (
 
 var _, _ upcast.Pruner = (*Msgpack)(nil), (*JSON)(nil)
 
-// Stable implements upcast.Pruner.
-func (c *Msgpack) Stable(v any, data []byte) ([]byte, error) { return c.stable(c, v, data) }
-
-// Stable implements upcast.Pruner.
-func (c *JSON) Stable(v any, data []byte) ([]byte, error) { return c.stable(c, v, data) }
-
-// Earlier implements upcast.Pruner.
-func (c *Msgpack) Earlier(v any, data []byte) iter.Seq[[]byte] { return c.earlier(c, v, data) }
-
-// Earlier implements upcast.Pruner.
-func (c *JSON) Earlier(v any, data []byte) iter.Seq[[]byte] { return c.earlier(c, v, data) }
-
 // WithoutNewFields implements upcast.Pruner.
 func (p *planner) WithoutNewFields(v any) any {
 	if _, root, err := p.encodeSource(v); err != nil || !root.hasNew {
@@ -46,12 +34,13 @@ func (p *planner) WithoutNewFields(v any) any {
 	return v
 }
 
-// stable returns the form whose hash is stored with an idempotency key, so its output must not change.
-func (p *planner) stable(c fieldCodec, v any, data []byte) ([]byte, error) {
-	return p.prune(pruner{codec: c, data: data, sorted: true, omit: func(*fieldPlan) bool { return true }}, v)
+// Stable implements upcast.Pruner. It returns the form whose hash is stored with an idempotency key, so its output must not change.
+func (p *planner) Stable(v any, data []byte) ([]byte, error) {
+	return p.prune(pruner{data: data, sorted: true, omit: func(*fieldPlan) bool { return true }}, v)
 }
 
-func (p *planner) earlier(c fieldCodec, v any, data []byte) iter.Seq[[]byte] {
+// Earlier implements upcast.Pruner.
+func (p *planner) Earlier(v any, data []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		var zero []*fieldPlan
 		collect := func(f *fieldPlan) bool {
@@ -60,12 +49,12 @@ func (p *planner) earlier(c fieldCodec, v any, data []byte) iter.Seq[[]byte] {
 			}
 			return false
 		}
-		if _, err := p.prune(pruner{codec: c, data: data, omit: collect}, v); err != nil {
+		if _, err := p.prune(pruner{data: data, omit: collect}, v); err != nil {
 			return
 		}
 		left := min(maxEarlier+len(zero), 1+maxEarlierBytes/(1+len(data)))
 		try := func(added []*fieldPlan) bool {
-			pruned, err := p.prune(pruner{codec: c, data: data, omit: func(f *fieldPlan) bool { return slices.Contains(added, f) }}, v)
+			pruned, err := p.prune(pruner{data: data, omit: func(f *fieldPlan) bool { return slices.Contains(added, f) }}, v)
 			left--
 			return err == nil && yield(pruned) && left > 0
 		}
@@ -98,7 +87,7 @@ func eachSubset(fields, chosen []*fieldPlan, size int, try func([]*fieldPlan) bo
 // pruner copies an encoding without some of its zero fields, by walking it together with the Go value. Only the type
 // tells a zero field from a pointer to zero or a map's entry, which both mean something.
 type pruner struct {
-	codec  fieldCodec
+	codec  upcast.Codec
 	data   []byte
 	omit   func(*fieldPlan) bool // is called for each zero field
 	sorted bool
@@ -110,7 +99,7 @@ func (p *planner) prune(r pruner, v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.json = p.dialect == dialectJSON
+	r.codec, r.json = p.codec(), p.dialect == dialectJSON
 	return r.appendValue(make([]byte, 0, len(r.data)), root, value, member{end: len(r.data)})
 }
 

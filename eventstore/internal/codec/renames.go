@@ -116,7 +116,7 @@ func isFieldName(name string) bool {
 // are decoded only once.
 func (c *Msgpack) UnmarshalFields(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
 	if personal.IsEnvelope(data) {
-		return c.unmarshalEnvelope(c, data, v, renames, report)
+		return c.unmarshalEnvelope(data, v, renames, report)
 	}
 	r := msgpackReader{data: data, renames: renames}
 	if err := c.decode(&r, v); err != nil || !report || !r.sawUnknown {
@@ -203,7 +203,7 @@ func (r *msgpackReader) nextIsZero() bool {
 // UnmarshalFields implements upcast.FieldCodec. It rewrites only field names, so values keep their exact text.
 func (c *JSON) UnmarshalFields(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
 	if personal.IsEnvelope(data) {
-		return c.unmarshalEnvelope(c, data, v, renames, report)
+		return c.unmarshalEnvelope(data, v, renames, report)
 	}
 	_, p, err := c.decodeTarget(v)
 	if err != nil {

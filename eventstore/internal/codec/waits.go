@@ -59,7 +59,7 @@ func withMsgpackWaits(b []byte, paths []string) []byte {
 
 // markNeeded sets Needed in the dropped fields that waits lists. waits is the encoded value of the payload's
 // [upcast.WaitMember], or nil.
-func markNeeded(c fieldCodec, dropped []upcast.Dropped, waits []byte) ([]upcast.Dropped, error) {
+func markNeeded(c upcast.FieldCodec, dropped []upcast.Dropped, waits []byte) ([]upcast.Dropped, error) {
 	if waits == nil {
 		return dropped, nil
 	}
