@@ -87,9 +87,7 @@ func (c *Cluster) askFor(ctx context.Context, shard string, tenants []string) (a
 	if c.Pools[shard] == nil {
 		return a, fmt.Errorf("shard %q is not one of %q: check the name, or add its database", shard, c.Names())
 	}
-	err := c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(askSQL), tenants).Scan(&a.name, &a.id, &a.cluster, &a.directory, &a.copies, &a.placed, &a.settled)
-	})
+	err := c.scanRow(ctx, shard, askSQL, []any{tenants}, &a.name, &a.id, &a.cluster, &a.directory, &a.copies, &a.placed, &a.settled)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows), pgsql.IsMissing(err):
 		err = ErrNotJoined
@@ -132,6 +130,13 @@ func (c *Cluster) query(ctx context.Context, shard string, read func(context.Con
 	return pgsql.MarkOwn(err)
 }
 
+// scanRow runs a query of one row on shard.
+func (c *Cluster) scanRow(ctx context.Context, shard, sql string, args []any, dest ...any) error {
+	return c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error {
+		return db.QueryRow(ctx, c.sql(sql), args...).Scan(dest...)
+	})
+}
+
 // Silent reports whether the latest query of a shard has exceeded [Timeout].
 func (c *Cluster) Silent(shard string) bool {
 	_, silent := c.silent.Load(shard)
@@ -170,9 +175,7 @@ func (c *Cluster) members(ctx context.Context, directory string) (members map[st
 	} else if err != nil {
 		return nil, err
 	}
-	err = c.query(ctx, directory, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(`SELECT jsonb_object_agg(m.name, m.id) FROM {schema}.shard_members m`)).Scan(&members)
-	})
+	err = c.scanRow(ctx, directory, `SELECT jsonb_object_agg(m.name, m.id) FROM {schema}.shard_members m`, nil, &members)
 	return members, Blame(directory, err)
 }
 

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/store/tenantsql"
 )
 
@@ -24,9 +23,7 @@ func (c *Cluster) Table(shard string) tenantsql.Table {
 
 // list returns the names of tenants that a query of package tenantsql selects on shard.
 func (c *Cluster) list(ctx context.Context, shard, sql string) (tenants []string, _ error) {
-	err := c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(`SELECT ARRAY(`+sql+`)`)).Scan(&tenants)
-	})
+	err := c.scanRow(ctx, shard, `SELECT ARRAY(`+sql+`)`, nil, &tenants)
 	return tenants, Blame(shard, err)
 }
 

@@ -27,9 +27,7 @@ UPDATE {schema}.placements m SET shard = $3 WHERE m.tenant = $1 AND m.shard = $2
 // isMoving reports whether the directory has an unfinished move of tenant. Another method must have reached a shard before.
 func (c *Cluster) isMoving(ctx context.Context, tenant string) (moving bool, _ error) {
 	directory, _ := c.Directory()
-	err := c.query(ctx, directory, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(`SELECT EXISTS (SELECT FROM {schema}.placements p WHERE p.tenant = $1 AND p.target IS NOT NULL)`), tenant).Scan(&moving)
-	})
+	err := c.scanRow(ctx, directory, `SELECT EXISTS (SELECT FROM {schema}.placements p WHERE p.tenant = $1 AND p.target IS NOT NULL)`, []any{tenant}, &moving)
 	return moving, Blame(directory, err)
 }
 
@@ -39,10 +37,7 @@ func (c *Cluster) correctSource(ctx context.Context, directory string, r Request
 	var listed string
 	var moving bool
 	var number int64
-	err := c.query(ctx, directory, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(`SELECT m.shard, m.target IS NOT NULL, m.mover FROM {schema}.placements m WHERE m.tenant = $1`), r.Tenant).
-			Scan(&listed, &moving, &number)
-	})
+	err := c.scanRow(ctx, directory, `SELECT m.shard, m.target IS NOT NULL, m.mover FROM {schema}.placements m WHERE m.tenant = $1`, []any{r.Tenant}, &listed, &moving, &number)
 	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return Blame(directory, err)
 	} else if moving || listed != "" && !c.lacks(ctx, listed, r.Tenant) {

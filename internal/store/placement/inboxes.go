@@ -52,8 +52,6 @@ func (c *Cluster) Deleted(ctx context.Context, shard string) (tenants []string, 
 	if err := c.Verify(ctx, shard); err != nil {
 		return nil, err
 	}
-	err = c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(`SELECT ARRAY(`+tenantsql.InStateSQL(tenancy.Deleted)+` ORDER BY 1)`)).Scan(&tenants)
-	})
+	err = c.scanRow(ctx, shard, `SELECT ARRAY(`+tenantsql.InStateSQL(tenancy.Deleted)+` ORDER BY 1)`, nil, &tenants)
 	return tenants, err
 }

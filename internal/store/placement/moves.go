@@ -123,31 +123,33 @@ func (m Move) Percent() int {
 // OpenMoves returns the moves of the directory in db that are unfinished or have an error, the oldest first. Other
 // stores have none.
 func OpenMoves(ctx context.Context, db pgsql.DB, schema string) ([]Move, error) {
-	return readMoves(ctx, db, schema, `m.target IS NOT NULL OR m.error <> '' ORDER BY m.requested_at, m.tenant`)
+	return readMoves(ctx, db, schema, openMovesSQL)
 }
+
+const openMovesSQL = `m.target IS NOT NULL OR m.error <> '' ORDER BY m.requested_at, m.tenant`
 
 func readMoves(ctx context.Context, db pgsql.DB, schema, where string, args ...any) ([]Move, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT `+moveColumnsSQL+` FROM {schema}.placements m WHERE `+where, schema), args...)
 	return pgx.CollectRows(rows, scanMove)
 }
 
-// OpenMoves is [OpenMoves] for the cluster's directory.
-func (c *Cluster) OpenMoves(ctx context.Context) (moves []Move, _ error) {
+func (c *Cluster) readMoves(ctx context.Context, where string, args ...any) (moves []Move, _ error) {
 	err := c.onDirectory(ctx, func(ctx context.Context, db pgsql.DB) (err error) {
-		moves, err = OpenMoves(ctx, db, c.Schema)
+		moves, err = readMoves(ctx, db, c.Schema, where, args...)
 		return err
 	})
 	return moves, err
 }
 
+// OpenMoves is [OpenMoves] for the cluster's directory.
+func (c *Cluster) OpenMoves(ctx context.Context) ([]Move, error) {
+	return c.readMoves(ctx, openMovesSQL)
+}
+
 // Moves returns the unfinished moves, followed by the last ones that have ended, up to a limit.
-func (c *Cluster) Moves(ctx context.Context, ended int) (moves []Move, _ error) {
-	err := c.onDirectory(ctx, func(ctx context.Context, db pgsql.DB) (err error) {
-		moves, err = readMoves(ctx, db, c.Schema, `m.requested_at IS NOT NULL ORDER BY m.ended_at DESC NULLS FIRST, m.requested_at, m.tenant
+func (c *Cluster) Moves(ctx context.Context, ended int) ([]Move, error) {
+	return c.readMoves(ctx, `m.requested_at IS NOT NULL ORDER BY m.ended_at DESC NULLS FIRST, m.requested_at, m.tenant
 LIMIT $1::int + (SELECT count(*) FROM {schema}.placements WHERE target IS NOT NULL)`, ended)
-		return err
-	})
-	return moves, err
 }
 
 // ErrNoMove means that the directory has no move for a tenant.
@@ -158,11 +160,7 @@ func (c *Cluster) LatestMove(ctx context.Context, tenant string) (Move, error) {
 	if err := tenancy.CheckName(tenant); err != nil {
 		return Move{}, err
 	}
-	var moves []Move
-	err := c.onDirectory(ctx, func(ctx context.Context, db pgsql.DB) (err error) {
-		moves, err = readMoves(ctx, db, c.Schema, `m.tenant = $1 AND m.requested_at IS NOT NULL`, tenant)
-		return err
-	})
+	moves, err := c.readMoves(ctx, `m.tenant = $1 AND m.requested_at IS NOT NULL`, tenant)
 	if err != nil {
 		return Move{}, err
 	} else if len(moves) == 0 {

@@ -40,9 +40,7 @@ func (w *Watcher) Check(ctx context.Context) error {
 	var server string
 	var watched bool
 	var held []string
-	err := c.query(ctx, w.Shard, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(watchSQL)).Scan(&server, &watched, &held)
-	})
+	err := c.scanRow(ctx, w.Shard, watchSQL, nil, &server, &watched, &held)
 	if err == nil && !watched {
 		err = c.markWatched(ctx, w.Shard)
 	}
