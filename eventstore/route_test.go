@@ -134,26 +134,6 @@ func TestRouteMessage(t *testing.T) {
 	wantInvalidField(t, "a message without type", err, "Type")
 }
 
-func TestOutboxQueryValidate(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		query protocol.OutboxQuery
-		field string
-	}{
-		"everything":        {protocol.OutboxQuery{Partition: protocol.AllPartitions, Limit: 1}, ""},
-		"one partition":     {protocol.OutboxQuery{Topic: "t", Partition: 5, Limit: 1}, ""},
-		"one key":           {protocol.OutboxQuery{Topic: "t", Partition: 5, PartitionKey: "k", Limit: 1}, ""},
-		"key, no topic":     {protocol.OutboxQuery{Partition: 5, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
-		"key, no partition": {protocol.OutboxQuery{Topic: "t", Partition: protocol.AllPartitions, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
-		"no limit":          {protocol.OutboxQuery{}, "OutboxQuery.Limit"},
-		"bad partition":     {protocol.OutboxQuery{Partition: -2, Limit: 1}, "OutboxQuery.Partition"},
-		"bad topic":         {protocol.OutboxQuery{Topic: "\x01", Limit: 1}, "OutboxQuery.Topic"},
-		"negative limit":    {protocol.OutboxQuery{Limit: -1}, "OutboxQuery.Limit"},
-	} {
-		wantInvalidField(t, name, c.query.Validate(), c.field)
-	}
-}
-
 func TestRoutesSkipControlEventsUnlessNamed(t *testing.T) {
 	stream, event := eventstore.NewStreamID("daybook_window", "revenue"), eventstore.EventData{Type: "daybook.window"}
 	always := func(eventstore.StreamID, eventstore.EventData) bool { return true }

@@ -1,10 +1,7 @@
 package protocol
 
 import (
-	"errors"
 	"fmt"
-	"math"
-	"strconv"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -37,42 +34,6 @@ type OutboxQuery struct {
 	// this size, so a page with fewer than Limit messages may not be the last. Continue from its Through. Zero means no
 	// limit.
 	PageBytes int
-}
-
-// Validate returns an [*eventstore.InvalidError] if the query is invalid.
-func (q OutboxQuery) Validate() error {
-	if q.Topic != "" {
-		if invalid, ok := errors.AsType[*eventstore.InvalidError](eventstore.Route{Topic: q.Topic}.Validate()); ok {
-			invalid.Field = "OutboxQuery.Topic"
-			return invalid
-		}
-	}
-	switch {
-	case q.Partition < AllPartitions:
-		return &eventstore.InvalidError{
-			Field: "OutboxQuery.Partition", Value: strconv.Itoa(q.Partition), Reason: "is negative", Remedy: "use AllPartitions, or a partition from 0",
-		}
-	case q.LastPartition != 0 && (q.Partition == AllPartitions || q.LastPartition < q.Partition || q.LastPartition > math.MaxInt32):
-		return &eventstore.InvalidError{
-			Field: "OutboxQuery.LastPartition", Value: strconv.Itoa(q.LastPartition), Reason: "does not form a valid range with Partition",
-			Remedy: "use 0 <= Partition <= LastPartition, or leave LastPartition at 0",
-		}
-	case q.PartitionKey != "" && q.LastPartition > max(q.Partition, 0):
-		return &eventstore.InvalidError{
-			Field: "OutboxQuery.PartitionKey", Value: q.PartitionKey, Reason: "cannot be combined with a range of partitions", Remedy: "leave LastPartition at 0",
-		}
-	case q.PartitionKey != "" && (q.Topic == "" || q.Partition == AllPartitions):
-		return &eventstore.InvalidError{
-			Field: "OutboxQuery.PartitionKey", Value: q.PartitionKey, Reason: "needs a topic and a partition", Remedy: "give Topic and the Partition of the key",
-		}
-	case q.PageBytes < 0:
-		return &eventstore.InvalidError{Field: "OutboxQuery.PageBytes", Value: strconv.Itoa(q.PageBytes), Reason: "is negative", Remedy: "use 0 for no bound"}
-	case q.Limit < 1:
-		return &eventstore.InvalidError{
-			Field: "OutboxQuery.Limit", Value: strconv.Itoa(q.Limit), Reason: "is below 1", Remedy: "ask for at least one message",
-		}
-	}
-	return nil
 }
 
 // OutboxPage is the result of an [OutboxQuery].

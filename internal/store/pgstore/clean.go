@@ -34,11 +34,6 @@ const unsubscribedRetention = time.Hour
 // readers. After an error, the report covers the completed steps.
 func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report protocol.CleanReport, err error) {
 	s := o.log.store
-	if retention <= 0 {
-		return report, &eventstore.InvalidError{
-			Field: "retention", Value: retention.String(), Reason: "is not above zero", Remedy: "pass the longest time that a consumer may be down",
-		}
-	}
 	progress.Refresh(ctx, s.pool, s.cfg.Schema)
 	now := s.now()
 	db := s.pool.maintenance(ctx)

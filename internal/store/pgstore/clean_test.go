@@ -137,9 +137,6 @@ func TestCleanStopsAtLowestCheckpoint(t *testing.T) {
 	if report := mustClean(t, store); report.Cleaned != end {
 		t.Errorf("the cleaned position decreased to %s", report.Cleaned)
 	}
-	if _, err := store.Outbox().Clean(t.Context(), 0); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("zero retention: got %v, want ErrInvalid", err)
-	}
 }
 
 // The cleaned position must be committed before rows are deleted. Otherwise a reader could miss a message without

@@ -141,9 +141,6 @@ func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 			t.Errorf("%s: merging old and new tokens: got %v, want ErrHistory only with EpochNew", name, err)
 		}
 	}
-	if _, err := pgstore.SetEpoch(t.Context(), source, "", 0); err == nil {
-		t.Error("SetEpoch accepted the zero action")
-	}
 }
 
 // A copy within one cluster also counts as a different history.

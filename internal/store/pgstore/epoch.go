@@ -95,9 +95,6 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if err != nil {
 		return postgres.EpochInfo{}, err
 	}
-	if action != EpochKeep && action != EpochNew {
-		return postgres.EpochInfo{}, fmt.Errorf("postgres: epoch action: %d is neither EpochKeep nor EpochNew", action)
-	}
 	version, err := requireStore(ctx, pool, schema)
 	if err != nil {
 		return postgres.EpochInfo{}, err

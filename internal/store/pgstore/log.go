@@ -1,6 +1,7 @@
 package pgstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,42 +128,51 @@ func (l *Log) nextPoll(after eventstore.Position) (since, due time.Time) {
 
 // ReadAll implements [postgres.Store.ReadAll].
 func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f eventstore.Filter) iter.Seq2[eventstore.RecordedEvent, error] {
-	if s.hasTenants && !tenancy.IsAll(ctx) {
-		return s.ReadTenant(ctx, after, f)
-	}
 	return s.noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
-		if err := f.Validate(); err != nil {
+		if err := s.readAll(ctx, after, f, yield); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
-			return
-		}
-		end, err := s.SafeHead(ctx)
-		if err != nil {
-			yield(eventstore.RecordedEvent{}, err)
-			return
-		}
-		f := f
-		f.PageBytes = pagesize.Bytes
-		for left := f.Limit; after.Before(end); {
-			want := logPage
-			if f.Limit > 0 {
-				want = min(want, left)
-			}
-			page, err := s.readPage(ctx, after.Ordinal(), f, want)
-			if err != nil {
-				yield(eventstore.RecordedEvent{}, err)
-				return
-			}
-			for _, e := range page.Events {
-				if e.Position.After(end) || !yield(e, nil) {
-					return
-				}
-			}
-			if left -= len(page.Events); f.Limit > 0 && left == 0 {
-				return
-			}
-			after = page.Through
 		}
 	})
+}
+
+func (s *Store) readAll(ctx context.Context, after eventstore.Position, f eventstore.Filter, yield func(eventstore.RecordedEvent, error) bool) (err error) {
+	var tenant string
+	if s.hasTenants && !tenancy.IsAll(ctx) {
+		if tenant, err = s.Tenant(ctx); tenant == "" {
+			err = tenancy.ErrNotAsked
+		}
+	}
+	if err := cmp.Or(err, f.Validate()); err != nil {
+		return err
+	}
+	end, err := s.SafeHead(ctx)
+	if err != nil {
+		return err
+	}
+	if tenant != "" {
+		return s.readTenant(ctx, eventlog.TenantQuery{Tenant: tenant, After: after.Ordinal(), Through: end.Ordinal(), Filter: f}, yield)
+	}
+	f.PageBytes = pagesize.Bytes
+	for left := f.Limit; after.Before(end); {
+		want := logPage
+		if f.Limit > 0 {
+			want = min(want, left)
+		}
+		page, err := s.readPage(ctx, after.Ordinal(), f, want)
+		if err != nil {
+			return err
+		}
+		for _, e := range page.Events {
+			if e.Position.After(end) || !yield(e, nil) {
+				return nil
+			}
+		}
+		if left -= len(page.Events); f.Limit > 0 && left == 0 {
+			return nil
+		}
+		after = page.Through
+	}
+	return nil
 }
 
 func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, limit int) (protocol.Page, error) {
@@ -330,9 +340,4 @@ func byteLimit(pageBytes int) int {
 		return math.MaxInt
 	}
 	return pageBytes
-}
-
-func collectPage(rows pgx.Rows, sizeHint int) (eventPage, error) {
-	events, bytes, err := eventlog.Collect(rows, sizeHint)
-	return eventPage{events: events, bytes: bytes}, err
 }

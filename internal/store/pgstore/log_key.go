@@ -30,12 +30,6 @@ const (
 // it scans up to 200,000 positions of the log.
 func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (protocol.Page, error) {
 	s := l.store
-	if err := checkKeyRead(key, partition, s.partitions, limit); err != nil {
-		return protocol.Page{}, err
-	}
-	if err := f.Validate(); err != nil {
-		return protocol.Page{}, err
-	}
 	from, to := after.Ordinal(), upTo.Ordinal()
 	if safe := s.head.safe.Load(); to == 0 || to > safe {
 		head, err := s.SafeHead(ctx)
@@ -107,21 +101,6 @@ func (r *keyPage) collect(rows pgx.Rows) error {
 }
 
 func (r *keyPage) collectScan(rows pgx.Rows) (err error) {
-	r.eventPage, err = collectPage(rows, 0)
+	r.events, r.bytes, err = eventlog.Collect(rows, 0)
 	return err
-}
-
-// checkKeyRead validates the arguments of ReadSequence.
-func checkKeyRead(key string, partition, partitions, limit int) error {
-	switch {
-	case key == "":
-		return &eventstore.InvalidError{Field: "sequence", Reason: "is empty", Remedy: "give the partition key of an event"}
-	case partition < 0 || partition >= partitions:
-		return &eventstore.InvalidError{
-			Field: "partition", Value: fmt.Sprint(partition), Reason: fmt.Sprintf("is not one of the store's %d", partitions), Remedy: "give the partition of the key",
-		}
-	case limit < 1:
-		return &eventstore.InvalidError{Field: "limit", Value: fmt.Sprint(limit), Reason: "is below 1", Remedy: "ask for at least one event"}
-	}
-	return nil
 }

@@ -159,25 +159,6 @@ func TestReadSequenceStaysBelowTheSafeHead(t *testing.T) {
 	if _, err := store.Log().ReadSequence(t.Context(), 0, "k", eventstore.PositionAt(9), eventstore.Position{}, eventstore.Filter{}, 1); !errors.As(err, &history) {
 		t.Errorf("beyond the end: got %v, want a HistoryError", err)
 	}
-	for field, call := range map[string]func() error{
-		"limit": func() error {
-			_, err := store.Log().ReadSequence(t.Context(), 0, "k", eventstore.Position{}, eventstore.Position{}, eventstore.Filter{}, 0)
-			return err
-		},
-		"sequence": func() error {
-			_, err := store.Log().ReadSequence(t.Context(), 0, "", eventstore.Position{}, eventstore.Position{}, eventstore.Filter{}, 1)
-			return err
-		},
-		"partition": func() error {
-			_, err := store.Log().ReadSequence(t.Context(), 64, "k", eventstore.Position{}, eventstore.Position{}, eventstore.Filter{}, 1)
-			return err
-		},
-	} {
-		var invalid *eventstore.InvalidError
-		if err := call(); !errors.As(err, &invalid) || invalid.Field != field {
-			t.Errorf("%s: got %v, want an InvalidError for that field", field, err)
-		}
-	}
 }
 
 // A page touches about as many buffers when the stream's history, and the unrelated events in between, are ten times

@@ -36,9 +36,6 @@ func (s *Store) Outbox() *Outbox { return &Outbox{log: s.Log(), open: new(openRo
 //
 // If the store has tenants and ctx names one, the page has only that tenant's messages.
 func (o *Outbox) ReadPage(ctx context.Context, q protocol.OutboxQuery) (protocol.OutboxPage, error) {
-	if err := q.Validate(); err != nil {
-		return protocol.OutboxPage{}, err
-	}
 	page, err := o.log.store.tail.ReadOutbox(ctx, q, func(relay bool) (protocol.OutboxPage, error) { return o.readPage(ctx, q, relay) })
 	if err != nil {
 		return page, err

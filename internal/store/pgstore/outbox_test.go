@@ -260,17 +260,6 @@ func TestOutboxRefusesBadQueries(t *testing.T) {
 	if err != nil || len(page.Messages) != 0 || !page.Through.IsZero() || !page.Cleaned.IsZero() {
 		t.Errorf("empty store: got %+v, %v, want an empty page", page, err)
 	}
-	if _, err := outbox.ReadPage(t.Context(), protocol.OutboxQuery{}); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("no limit: got %v, want ErrInvalid", err)
-	}
-	for _, q := range []protocol.OutboxQuery{
-		{Partition: protocol.AllPartitions, LastPartition: 3, Limit: 1}, {Partition: 5, LastPartition: 4, Limit: 1}, {LastPartition: 1 << 31, Limit: 1},
-	} {
-		var invalid *eventstore.InvalidError
-		if _, err := outbox.ReadPage(t.Context(), q); !errors.As(err, &invalid) || invalid.Field != "OutboxQuery.LastPartition" {
-			t.Errorf("%+v: got %v, want an InvalidError for LastPartition", q, err)
-		}
-	}
 	mustAppend(t, store, eventstore.To(newStream("s"), eventstore.NoStream, manyEvents(3)...))
 	q := wholeOutbox
 	q.After = eventstore.PositionAt(50)

@@ -81,9 +81,9 @@ func TestPageBytes(t *testing.T) {
 				t.Errorf("%s, PageBytes %d: pages of %v events, want %v", name, limit, got, want)
 			}
 		}
-		if _, err := read(position{}, eventstore.Filter{PageBytes: -1}); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%s, negative PageBytes: got %v, want ErrInvalid", name, err)
-		}
+	}
+	if _, err := store.Log().ReadPage(ctx, position{}, eventstore.Filter{PageBytes: -1}, 100); !errors.Is(err, eventstore.ErrInvalid) {
+		t.Errorf("negative PageBytes: got %v, want ErrInvalid", err)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"iter"
 
 	"github.com/jackc/pgx/v5"
 
@@ -29,40 +28,23 @@ func (s *Store) Tenant(ctx context.Context) (string, error) {
 	return tenant, err
 }
 
-// ReadTenant is [Store.ReadAll] for the tenant of ctx, and fails as [Store.Tenant] does. Its cost follows the size of the
-// tenant, not that of the log. f.Limit counts only the tenant's events. In a store without tenants, it is ReadAll.
-func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eventstore.Filter) iter.Seq2[eventstore.RecordedEvent, error] {
-	if !s.hasTenants {
-		return s.ReadAll(ctx, after, f)
-	}
+// readTenant is [Store.ReadAll] for one tenant. Its cost follows the size of the tenant, not that of the log. The limit
+// of the filter counts only the tenant's events.
+func (s *Store) readTenant(ctx context.Context, q eventlog.TenantQuery, yield func(eventstore.RecordedEvent, error) bool) error {
 	planned := pgsql.Batcher(func(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 		return pgsql.SendBetween(ctx, s.pool, "SELECT "+pgsql.IndexScansSQL+", "+pgsql.CustomPlansSQL, b)
 	})
 	log := eventlog.Reader{DB: planned, Schema: s.cfg.Schema}
-	return s.noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
-		tenant, err := s.Tenant(ctx)
-		if tenant == "" {
-			err = tenancy.ErrNotAsked
-		}
-		if err := cmp.Or(err, f.Validate()); err != nil {
-			yield(eventstore.RecordedEvent{}, err)
-			return
-		}
-		end, err := s.SafeHead(ctx)
+	for e, err := range log.Matching(ctx, q) {
 		if err != nil {
-			yield(eventstore.RecordedEvent{}, err)
-			return
+			s.resetOnStalePlan(err)
+			return fmt.Errorf("postgres: read the log: %w", session.MarkOutage(err))
 		}
-		for e, err := range log.Matching(ctx, eventlog.TenantQuery{Tenant: tenant, After: after.Ordinal(), Through: end.Ordinal(), Filter: f}) {
-			if err != nil {
-				s.resetOnStalePlan(err)
-				err = fmt.Errorf("postgres: read the log: %w", session.MarkOutage(err))
-			}
-			if !yield(e, err) {
-				return
-			}
+		if !yield(e, nil) {
+			break
 		}
-	})
+	}
+	return nil
 }
 
 // confinePage returns the part of a page that ctx may see, and notes it as read.
