@@ -57,7 +57,7 @@ func TestRelayLogsAPanicOfThePublisher(t *testing.T) {
 	w.waitPublished()
 	const panicked = `msg="handler panicked"`
 	livetest.Eventually(t, "the panic is logged", func() bool { return strings.Contains(l.String(), panicked) })
-	if text := l.String(); strings.Count(text, panicked) != 1 || !strings.Contains(text, "outbox.panicInPublisher") || strings.Contains(text, "hunter2") {
+	if text := l.String(); strings.Count(text, panicked) != 1 || !strings.Contains(text, "delivery.panicInPublisher") || strings.Contains(text, "hunter2") {
 		t.Errorf("want one line with the stack and without the panic value, got %s", text)
 	}
 }
