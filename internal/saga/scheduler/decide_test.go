@@ -116,4 +116,8 @@ func TestNewRunnerRejectsInvalidJobs(t *testing.T) {
 			t.Errorf("want %s\n got %v", want, err)
 		}
 	}
+	valid := schedule.Job{Name: "report", Cron: "0 2 * * *", Missed: schedule.Once, Run: run}
+	if _, err := NewRunner(nil, Config{Poll: 5 * time.Minute, Lease: time.Hour}, valid); err != nil {
+		t.Errorf("a long Poll is refused: %v", err)
+	}
 }

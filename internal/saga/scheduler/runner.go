@@ -95,8 +95,8 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...schedule.Job) (*Runner, e
 	var err error
 	tickConfig := timers.Config{
 		Schema: cfg.Schema, Queue: jobtimer.TickQueue, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger,
-		Retry:      retry.Policy{Base: cfg.Poll}, // for database errors; job errors use the job's policy
-		ActiveOnly: true,                         // a draining tenant finishes its firings, and gets no new ones
+		Retry:      retry.Policy{Base: min(cfg.Poll, time.Minute)}, // for database errors; job errors use the job's policy
+		ActiveOnly: true,                                           // a draining tenant finishes its firings, and gets no new ones
 	}
 	if r.ticks, err = timers.NewRunner(tickConfig, r.decideDue); err != nil {
 		return nil, fmt.Errorf("schedule: %w", err)
