@@ -142,7 +142,7 @@ func (a *action) resume(b *pgx.Batch) error {
 	a.inst.PausedAt = nil
 	a.Store.Annotate(b, a.inst.Row, a.entry(text))
 	timers.Resume(b, a.Store.Schema, store.TimerQueue(a.name), a.inst.allTimers(), a.Store.Now(), shiftSince)
-	a.counts[TimersSet]++ // wakes the timer runner
+	a.timerSoon = true
 	return nil
 }
 
@@ -161,7 +161,7 @@ func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (re
 		if revived, err = timers.Revive(ctx, tx, a.Store.Schema, store.TimerQueue(a.name), inst.allTimers(), a.Store.Now()); err != nil {
 			return nil, fmt.Errorf("saga: revive timers of %s: %w", inst.Header.Ref, err)
 		}
-		a.counts[TimersSet] += int64(revived)
+		a.timerSoon = a.timerSoon || revived > 0
 	}
 	refusal = a.keepAlive(ctx, tx, func() error {
 		end, err := a.notes().Begin(ctx, crash.IDOf(fmt.Append(nil, a.item.Plan, *a.item.Number))) // a plan has no lease; see noteInputs

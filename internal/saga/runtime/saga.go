@@ -164,7 +164,6 @@ const (
 	Held  Counter = iota // inputs that were stored for later
 	Sent                 // commands
 	Local                // commands that ran as local steps
-	TimersSet
 	TimersFired
 	TimersIgnored // timers that were due, but no longer apply
 	TimersFailed  // timers that used up their attempts

@@ -275,7 +275,6 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 	if len(set) > 0 {
 		timers.Set(b, t.Store.Schema, t.Store.Now(), set)
 	}
-	t.counts[TimersSet] += int64(len(set))
 }
 
 func (inst *instance) allTimers() timers.Range {

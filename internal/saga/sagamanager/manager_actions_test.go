@@ -218,6 +218,27 @@ func TestPauseAndResume(t *testing.T) {
 	}
 }
 
+func TestResumeFiresADueTimerWithoutAPoll(t *testing.T) {
+	t.Parallel()
+	w := newScriptFixture(t, script(1))
+	clock := &manualClock{at: noon}
+	cfg := fastConfig()
+	cfg.Clock, cfg.Poll = clock.now, maxPoll
+	m := w.manager(cfg, script(1))
+	w.start(m)
+	w.open("x", "timer soon 10m")
+	w.awaitInputs("x", 1, "opened")
+	act := func(action string) {
+		plan := w.plan(action, "", "", "x")
+		m.Wake()
+		w.awaitPlan(plan)
+	}
+	act("pause")
+	clock.set(noon.Add(30 * time.Minute))
+	act("resume")
+	w.awaitInputs("x", 1, "opened; timer soon")
+}
+
 // A timer that used up its attempts before a pause stays failed after it, until an operator retries.
 func TestResumeKeepsFailedTimers(t *testing.T) {
 	testscale.Long(t)
