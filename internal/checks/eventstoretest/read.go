@@ -181,6 +181,13 @@ func testReadAll(t *testing.T, open Open) {
 		}
 	})
 
+	t.Run("ranged over twice", func(t *testing.T) {
+		sequence := store.ReadAll(context.Background(), eventstore.Position{}, eventstore.Filter{})
+		for range 2 {
+			wantPayloads(t, collect(t, sequence), payloads(all)...)
+		}
+	})
+
 	t.Run("negative limit", func(t *testing.T) {
 		for e, err := range store.ReadAll(context.Background(), eventstore.Position{}, eventstore.Filter{Limit: -1}) {
 			if !errors.Is(err, eventstore.ErrInvalid) || e.Version != 0 {
