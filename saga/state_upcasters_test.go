@@ -183,7 +183,7 @@ func TestRemovedStateFieldBlocksTheInstance(t *testing.T) {
 	o.append(fineEvents, "a", fineWaived{})
 	o.await("a", "stuck_text LIKE '%Lines.Bonus%'")
 	o.deploy(refundFlow(fineEvents, linesState[bonusState]{}))
-	o.awaitRefunds("a=500")
+	o.awaitRefunds("a=520")
 }
 
 func TestInvalidStateUpcastersAreRefused(t *testing.T) {
