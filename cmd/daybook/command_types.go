@@ -37,15 +37,11 @@ Exit codes: 0 done, 1 failed, 2 the tenant does not exist.`, "command types", "c
 }
 
 func printCommandTypes(out io.Writer, all commandTypes, now time.Time) error {
-	if len(all.Types) == 0 {
-		return printLine(out, "no failed or unfinished commands, and no paused types")
-	}
-	w := newTable(out, "TYPE", "WAITING", "OLDEST", "RUNNING", "FAILED", "PAUSED", "LIMIT", "WHY THEY WAIT")
-	for _, t := range all.Types {
+	columns := []string{"TYPE", "WAITING", "OLDEST", "RUNNING", "FAILED", "PAUSED", "LIMIT", "WHY THEY WAIT"}
+	return printTable(out, all.Types, "no failed or unfinished commands, and no paused types", columns, func(w io.Writer, t commandadmin.Type) {
 		printf(w, "%s\t%d\t%s\t%d\t%d\t%s\t%s\t%s\n", sanitize(t.Type, 60), t.Waiting, formatAge(t.OldestAt, now), t.Running, t.Failed,
 			formatAge(t.PausedAt, now), orDash(t.Limit()), orDash(strings.Join(mapSlice(t.Waits, formatWait), "; ")))
-	}
-	return w.Flush()
+	})
 }
 
 func formatWait(w commandadmin.Wait) string {

@@ -47,17 +47,8 @@ needs confirmation. The application's workers must be running.`,
 			case maxFailures == 0:
 				maxFailures = -1 // the API's value for no limit
 			}
-			return s.withSelectedLetters(cmd.Context(), args, &sel, func(letters *deadletter.Letters) error {
-				selection, err := sel.selection(args, time.Now())
-				if err != nil {
-					return err
-				}
-				expect, done, err := s.previewDeadLetters(cmd.Context(), letters, "redrive", selection, act)
-				if err != nil || done {
-					return err
-				}
-				o := act.options()
-				o.Rate, o.Canary, o.MaxFailures, o.Expect = rate, canary, maxFailures, expect
+			return s.changeDeadLetters(cmd.Context(), "redrive", args, &sel, act, func(letters *deadletter.Letters, selection deadletter.Selection, o deadletter.Options) error {
+				o.Rate, o.Canary, o.MaxFailures = rate, canary, maxFailures
 				plan, err := letters.Redrive(cmd.Context(), selection, o)
 				if err != nil {
 					return err
@@ -80,32 +71,42 @@ needs confirmation. The application's workers must be running.`,
 	return cmd
 }
 
-// previewDeadLetters counts the selected dead letters and asks for confirmation if necessary. expect is the confirmed
-// count, or 0. For a dry run it prints the selection and sets done.
-func (s *settings) previewDeadLetters(ctx context.Context, letters *deadletter.Letters, verb string, sel deadletter.Selection, act actionFlags) (expect int, done bool, err error) {
-	p, err := letters.Preview(ctx, sel)
-	if err != nil {
-		return 0, false, err
-	}
-	if verb == "redrive" && slices.ContainsFunc(p.Examples, isReactorCommand) {
-		printLine(s.errOut, "note: for a reactor's failed commands, success means that they were sent again; "+
-			"one that fails again becomes a new dead letter: see "+s.hint("daybook deadletter list"))
-	}
-	text := fmt.Sprintf("%s of %s %s, with %s queued behind", pluralize(p.Letters, "dead letter"), sanitize(p.Consumer, 200), versionLabel(p.Version), pluralize(p.Queued, "message"))
-	if act.dryRun {
-		printf(s.out, "%s", text)
-		if p.NotFirst+p.Planned > 0 {
-			printf(s.out, "; %d are behind another dead letter, %d in running plans", p.NotFirst, p.Planned)
+// changeDeadLetters counts the selected dead letters, asks for confirmation if necessary, and calls change with the
+// confirmed count in its options. For a dry run it prints the selection instead.
+func (s *settings) changeDeadLetters(ctx context.Context, verb string, args []string, sel *deadLetterFilter, act actionFlags,
+	change func(*deadletter.Letters, deadletter.Selection, deadletter.Options) error,
+) error {
+	return s.withSelectedLetters(ctx, args, sel, func(letters *deadletter.Letters) error {
+		selection, err := sel.selection(args, time.Now())
+		if err != nil {
+			return err
 		}
-		printLine(s.out)
-		if err := printDeadLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
-			return 0, false, err
+		p, err := letters.Preview(ctx, selection)
+		if err != nil {
+			return err
 		}
-		printLine(s.out, "nothing was changed")
-		return 0, true, nil
-	}
-	expect, err = s.confirm(ctx, act, verb, p.Letters, "dead letter", text+" them")
-	return expect, false, err
+		if verb == "redrive" && slices.ContainsFunc(p.Examples, isReactorCommand) {
+			printLine(s.errOut, "note: for a reactor's failed commands, success means that they were sent again; "+
+				"one that fails again becomes a new dead letter: see "+s.hint("daybook deadletter list"))
+		}
+		text := fmt.Sprintf("%s of %s %s, with %s queued behind", pluralize(p.Letters, "dead letter"), sanitize(p.Consumer, 200), versionLabel(p.Version), pluralize(p.Queued, "message"))
+		if act.dryRun {
+			if p.NotFirst+p.Planned > 0 {
+				text += fmt.Sprintf("; %d are behind another dead letter, %d in running plans", p.NotFirst, p.Planned)
+			}
+			printLine(s.out, text)
+			if err := printDeadLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
+				return err
+			}
+			printLine(s.out, "nothing was changed")
+			return nil
+		}
+		o := act.options()
+		if o.Expect, err = s.confirm(ctx, act, verb, p.Letters, "dead letter", text+" them"); err != nil {
+			return err
+		}
+		return change(letters, selection, o)
+	})
 }
 
 // isReactorCommand reports whether l is the reply to a reactor's failed command. The store does not record which sagas are
@@ -176,17 +177,7 @@ the next message of each partition key. The events stay in the log.`,
 			if act.reason == "" && !act.dryRun {
 				return errors.New(reasonMissing)
 			}
-			return s.withSelectedLetters(cmd.Context(), args, &sel, func(letters *deadletter.Letters) error {
-				selection, err := sel.selection(args, time.Now())
-				if err != nil {
-					return err
-				}
-				expect, done, err := s.previewDeadLetters(cmd.Context(), letters, "discard", selection, act)
-				if err != nil || done {
-					return err
-				}
-				o := act.options()
-				o.Expect = expect
+			return s.changeDeadLetters(cmd.Context(), "discard", args, &sel, act, func(letters *deadletter.Letters, selection deadletter.Selection, o deadletter.Options) error {
 				d, err := letters.Discard(cmd.Context(), selection, o)
 				if n := len(d.Letters); n > 0 {
 					printf(s.out, "discarded %s; %s can restore one until a later message with its partition key is processed\n", pluralize(n, "dead letter"), s.hint("daybook deadletter undo"))
@@ -255,15 +246,11 @@ func printRedriveFailures(out io.Writer, p deadletter.Plan) {
 }
 
 func printRedrives(out io.Writer, plans []deadletter.Plan, now time.Time) error {
-	if len(plans) == 0 {
-		return printLine(out, "no plans")
-	}
-	w := newTable(out, "PLAN", "CONSUMER", "STATE", "DEAD LETTERS", "SUCCEEDED", "FAILED", "RETRYING", "LEFT", "TIME LEFT", "CREATED", "BY", "SELECTION")
-	for _, p := range plans {
+	columns := []string{"PLAN", "CONSUMER", "STATE", "DEAD LETTERS", "SUCCEEDED", "FAILED", "RETRYING", "LEFT", "TIME LEFT", "CREATED", "BY", "SELECTION"}
+	return printTable(out, plans, "no plans", columns, func(w io.Writer, p deadletter.Plan) {
 		printf(w, "%s\t%s %s\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Consumer, 60), versionLabel(p.Version), p.State, p.Items, p.Succeeded, p.Failed,
 			p.Trying, p.Left(), orDash(p.ETA), formatAge(p.CreatedAt, now), sanitize(p.Actor, 60), sanitize(p.Selection, 80))
-	}
-	return w.Flush()
+	})
 }
 
 func cancelRedriveCommand(s *settings) *cobra.Command {

@@ -50,17 +50,14 @@ func versionLabel(version int) string {
 
 // printGroups prints the groups of dead letters.
 func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error {
-	if len(groups) == 0 {
-		return printLine(out, "no dead letters")
-	}
-	w := newTable(out, "GROUP", "CONSUMER", "DEAD LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
+	columns := []string{"GROUP", "CONSUMER", "DEAD LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR"}
 	more := false
-	for _, g := range groups {
+	err := printTable(out, groups, "no dead letters", columns, func(w io.Writer, g deadletter.Group) {
 		more = more || g.More
 		printf(w, "%s\t%s %s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(g.Fingerprint, 16), sanitize(g.Consumer, 60), versionLabel(g.Version), formatCount(g.Letters, g.More),
 			formatAge(g.Oldest, now), formatAge(g.Newest, now), sanitize(g.Type, 60), g.Example, sanitize(g.Error, 100))
-	}
-	if err := w.Flush(); err != nil || !more {
+	})
+	if err != nil || !more {
 		return err
 	}
 	return printLine(out, "+: counting stopped at this number")
@@ -68,14 +65,10 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 
 // printBlockedKeys prints the number of each consumer's blocked partition keys.
 func printBlockedKeys(out io.Writer, status []parking.ConsumerStatus, now time.Time) error {
-	if len(status) == 0 {
-		return printLine(out, "no partition keys are blocked")
-	}
-	w := newTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
-	for _, s := range status {
+	columns := []string{"CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS"}
+	return printTable(out, status, "no partition keys are blocked", columns, func(w io.Writer, s parking.ConsumerStatus) {
 		printf(w, "%s %s\t%d\t%d\t%d\t%d\t%s\t%d\n", sanitize(s.Consumer, 60), versionLabel(s.Version), s.Retrying, s.Parked, s.Draining, s.Queued, formatAge(s.Oldest, now), s.Plans)
-	}
-	return w.Flush()
+	})
 }
 
 // printDeadLetter prints a dead letter with its payload.

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -167,7 +168,7 @@ func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err err
 // withStore runs f with an open store and its pool.
 func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *pgstore.Store) error) error {
 	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
-		store, err := s.openStore(ctx, pool)
+		store, err := s.openStore(ctx, pool, nil)
 		if err != nil {
 			return err
 		}
@@ -176,8 +177,8 @@ func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *pgstore
 	})
 }
 
-func (s *settings) openStore(ctx context.Context, pool *pgxpool.Pool) (*pgstore.Store, error) {
-	return pgstore.New(ctx, pool, pgstore.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler})
+func (s *settings) openStore(ctx context.Context, pool *pgxpool.Pool, logger *slog.Logger) (*pgstore.Store, error) {
+	return pgstore.New(ctx, pool, pgstore.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler, Logger: logger})
 }
 
 // addRemedy adds the remedy to an error about a missing table.

@@ -95,22 +95,16 @@ func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres
 	}
 	err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
 		info.Epoch, info.Partitions, s.schema, describeMigration(before, after), databaseAddress(pool.Config()))
-	if err == nil && index.correlations {
-		if err = postgres.IndexCorrelations(ctx, pool, s.schema); err == nil {
-			err = printLine(s.out, "events are indexed by correlation ID")
+	build := func(wanted bool, create func(context.Context, *pgxpool.Pool, string) error, done string) {
+		if err == nil && wanted {
+			if err = create(ctx, pool, s.schema); err == nil {
+				err = printLine(s.out, done)
+			}
 		}
 	}
-	if err == nil && index.erasures {
-		err = postgres.IndexErasures(ctx, pool, s.schema)
-		if err == nil {
-			err = printLine(s.out, "messages and operations are indexed by tenant")
-		}
-	}
-	if err == nil && index.events {
-		if err = postgres.IndexEvents(ctx, pool, s.schema); err == nil {
-			err = printLine(s.out, "events are indexed by type and category")
-		}
-	}
+	build(index.correlations, postgres.IndexCorrelations, "events are indexed by correlation ID")
+	build(index.erasures, postgres.IndexErasures, "messages and operations are indexed by tenant")
+	build(index.events, postgres.IndexEvents, "events are indexed by type and category")
 	return err
 }
 

@@ -8,13 +8,12 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
-	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
 // All output goes through the functions of this file, so that stored text cannot control the terminal or forge a row.
@@ -49,6 +48,27 @@ func newTable(out io.Writer, columns ...string) *tabwriter.Writer {
 	return w
 }
 
+// printTable prints a table, or the text none if it has no rows.
+func printTable[T any](out io.Writer, rows []T, none string, columns []string, printRow func(io.Writer, T)) error {
+	if len(rows) == 0 {
+		return printLine(out, none)
+	}
+	w := newTable(out, columns...)
+	for _, row := range rows {
+		printRow(w, row)
+	}
+	return w.Flush()
+}
+
+// printSection prints a table after an empty line, unless it has no rows.
+func printSection[T any](out io.Writer, rows []T, columns []string, printRow func(io.Writer, T)) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	printLine(out)
+	return printTable(out, rows, "", columns, printRow)
+}
+
 // newFieldList starts a list of labelled values, and returns the function that adds a line. The caller flushes the list.
 func newFieldList(out io.Writer) (*tabwriter.Writer, func(label, format string, args ...any)) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
@@ -80,17 +100,7 @@ func printJSON(w io.Writer, v any) error {
 	if err != nil {
 		return err
 	}
-	var b strings.Builder
-	for _, r := range string(data) {
-		if r == '\n' || unicode.IsPrint(r) {
-			b.WriteRune(r)
-			continue
-		}
-		for _, unit := range utf16.AppendRune(nil, r) {
-			fmt.Fprintf(&b, `\u%04x`, unit)
-		}
-	}
-	return printVerbatim(w, b.String()+"\n")
+	return printVerbatim(w, browse.PrintableJSON(data)+"\n")
 }
 
 // sanitized formats a value as usual and sanitizes the result.

@@ -85,9 +85,7 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 			c.name = args[0]
 			c.suggest(browse.ProjectionNames, c.name)
 		}
-		if c.tenant != "" {
-			c.require(browse.TenantNames, c.tenant)
-		}
+		c.require(browse.TenantNames, c.tenant)
 		if c.tenant != "" && verb == "verify" {
 			c.require(browse.TenantViewNames, c.name)
 		}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -9,7 +8,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/store/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -39,7 +37,7 @@ func (c *projectionCLI) addDiscards(ctx context.Context, all []admin.Status) ([]
 		if s.Role == "shadow" { // it serves no reads
 			continue
 		}
-		owner := parking.Owner{Schema: cmp.Or(c.schema, pgsql.DefaultSchema), Consumer: s.Name, Version: s.Version}
+		owner := parking.Owner{Schema: c.schema, Consumer: s.Name, Version: s.Version}
 		first, total, err := owner.FirstDiscards(ctx, c.pool, shownDiscards)
 		if err != nil {
 			return nil, fmt.Errorf("read the discards of %q: %w", s.Name, err)

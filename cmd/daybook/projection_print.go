@@ -13,11 +13,8 @@ import (
 )
 
 func (s *settings) printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
-	if len(all) == 0 {
-		return printLine(out, "no projections are installed")
-	}
-	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "CHECKPOINT", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
-	for _, status := range all {
+	columns := []string{"NAME", "VERSION", "KIND", "ROLE", "STATE", "CHECKPOINT", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON"}
+	err := printTable(out, all, "no projections are installed", columns, func(w io.Writer, status admin.Status) {
 		rate, eta := rateAndETA(status)
 		if status.Throttle > 0 && status.Role != "active" {
 			rate += fmt.Sprintf(" (limit %d)", status.Throttle)
@@ -34,18 +31,14 @@ func (s *settings) printProjections(out io.Writer, all []admin.Status, _ time.Ti
 		}
 		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", status.Name, status.Version, status.Kind, status.Role, status.State, checkpoint,
 			rate, eta, status.Segments, status.Parked, cmp.Or(strings.Join(status.Owners, ","), "-"), status.Reason)
-	}
-	return errors.Join(w.Flush(), printWindows(out, all))
+	})
+	return errors.Join(err, printWindows(out, all))
 }
 
 func printWindows(out io.Writer, all []admin.Status) error {
 	all = slices.DeleteFunc(slices.Clone(all), func(s admin.Status) bool { return s.Window == nil })
-	if len(all) == 0 {
-		return nil
-	}
-	printLine(out)
-	w := newTable(out, "VERSION", "WINDOWS", "WATERMARK", "LATE EVENTS")
-	for _, s := range all {
+	columns := []string{"VERSION", "WINDOWS", "WATERMARK", "LATE EVENTS"}
+	return printSection(out, all, columns, func(w io.Writer, s admin.Status) {
 		version, watermark, late := fmt.Sprint(s.Version), "none", fmt.Sprint(s.Window.Late)
 		if s.Role == "shadow" {
 			version += " (shadow)"
@@ -59,22 +52,17 @@ func printWindows(out io.Writer, all []admin.Status) error {
 			watermark = s.Window.Watermark.Format(time.RFC3339)
 		}
 		printf(w, "%s\t%s\t%s\t%s\n", version, s.Window.Definition, watermark, late)
-	}
-	return w.Flush()
+	})
 }
 
 func printProjectionHistory(out io.Writer, all []admin.Action, _ time.Time) error {
-	if len(all) == 0 {
-		return printLine(out, "no actions are recorded")
-	}
-	w := newTable(out, "TIME", "ACTION", "ACTOR", "REASON", "STATE", "SCOPE")
-	for _, a := range all {
+	columns := []string{"TIME", "ACTION", "ACTOR", "REASON", "STATE", "SCOPE"}
+	return printTable(out, all, "no actions are recorded", columns, func(w io.Writer, a admin.Action) {
 		if a.Version != 0 {
 			a.Action += fmt.Sprint(" v", a.Version)
 		}
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.At.Format(time.RFC3339), a.Action, a.Actor, cmp.Or(a.Reason, "-"), orDash(a.State), describeScope(a))
-	}
-	return w.Flush()
+	})
 }
 
 func printVerification(out io.Writer, r admin.Report, _ time.Time) error {

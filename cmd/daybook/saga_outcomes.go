@@ -24,27 +24,20 @@ func printEndedSagas(out io.Writer, instances []admin.Summary) error {
 // printSagaOutcomes prints the status command's table of the instances that have recently ended.
 func printSagaOutcomes(out io.Writer, shard string, sagas []overview.Saga) error {
 	sagas = slices.DeleteFunc(slices.Clone(sagas), func(s overview.Saga) bool { return s.Ended.Total() == 0 })
-	if len(sagas) == 0 {
-		return nil
-	}
-	printLine(out)
-	w := newTable(out, "SAGA", "ENDED", "COMPLETED", "REFUSAL", "FAULT", "CANCELLED", "UNKNOWN", "STEPS OF THE FAULTS")
+	columns := []string{"SAGA", "ENDED", "COMPLETED", "REFUSAL", "FAULT", "CANCELLED", "UNKNOWN", "STEPS OF THE FAULTS"}
 	faults := false
-	for _, s := range sagas {
+	err := printSection(out, sagas, columns, func(w io.Writer, s overview.Saga) {
 		e := s.Ended
 		faults = faults || e.Fault > 0
 		span := fmt.Sprintf("%d in %s", e.Total(), overview.Span(overview.EndedWindow))
 		if e.Capped {
 			span = fmt.Sprintf("latest %d", e.Total())
 		}
-		var steps []string
-		for _, f := range e.FaultSteps {
-			steps = append(steps, fmt.Sprintf("%s (%d)", f.Step, f.Count))
-		}
+		steps := mapSlice(e.FaultSteps, func(f overview.StepCount) string { return fmt.Sprintf("%s (%d)", f.Step, f.Count) })
 		printf(w, "%s\t%s\t%d\t%d\t%d\t%d\t%d\t%s\n", sanitize(s.Saga, 60), span, e.Completed, e.Refusal, e.Fault, e.Cancelled, e.Unknown,
 			sanitize(orDash(strings.Join(steps, ", ")), 100))
-	}
-	if err := w.Flush(); err != nil || !faults {
+	})
+	if err != nil || !faults {
 		return err
 	}
 	return printf(out, "\nfaults have ended some instances: see %s\n", overview.OnShard(shard, "daybook saga list SAGA --outcome fault"))

@@ -133,13 +133,9 @@ func printSagaPlan(out io.Writer, p admin.Plan, _ time.Time) error {
 }
 
 func printSagaPlans(out io.Writer, plans []admin.Plan, now time.Time) error {
-	if len(plans) == 0 {
-		return printLine(out, "no plans")
-	}
-	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "CREATED", "BY", "REASON", "SELECTION", "WAIT REASON")
-	for _, p := range plans {
+	columns := []string{"PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "CREATED", "BY", "REASON", "SELECTION", "WAIT REASON"}
+	return printTable(out, plans, "no plans", columns, func(w io.Writer, p admin.Plan) {
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Saga, 60), p.Action, sanitize(orDash(sagatools.StepText(p.Step, p.NoEffect)), 80), p.State, p.Items,
 			p.Done, p.Refused, p.Left(), formatAge(p.CreatedAt, now), sanitize(p.Actor, 60), sanitize(p.Reason, 60), sanitize(p.Selection, 80), sanitize(orDash(p.Waits), 80))
-	}
-	return w.Flush()
+	})
 }

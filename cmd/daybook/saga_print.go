@@ -287,13 +287,9 @@ func (s *settings) printDeadLetterHint(out io.Writer, f admin.Filter) error {
 
 // printSagaCounts prints the saga tables of the status command.
 func printSagaCounts(out io.Writer, shard string, counts []overview.Saga, now time.Time) error {
-	if len(counts) == 0 {
-		return nil
-	}
-	printLine(out)
-	w := newTable(out, "SAGA", "RUNNING", "COMPENSATING", "STUCK", "STUCK FOR", "PAUSED", "OVERDUE TIMERS", "OVERDUE FOR")
+	columns := []string{"SAGA", "RUNNING", "COMPENSATING", "STUCK", "STUCK FOR", "PAUSED", "OVERDUE TIMERS", "OVERDUE FOR"}
 	stuck := false
-	for _, c := range counts {
+	err := printSection(out, counts, columns, func(w io.Writer, c overview.Saga) {
 		stuck = stuck || c.Stuck > 0
 		count := formatCapped(c.Stuck)
 		if c.MoreStuck {
@@ -301,8 +297,8 @@ func printSagaCounts(out io.Writer, shard string, counts []overview.Saga, now ti
 		}
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(c.Saga, 60), formatCapped(c.Running), formatCapped(c.Compensating), count, formatAge(c.StuckSince, now),
 			formatCapped(c.Paused), formatCapped(c.Timers), formatAge(c.OverdueSince, now))
-	}
-	if err := errors.Join(w.Flush(), printSagaOutcomes(out, shard, counts)); err != nil || !stuck {
+	})
+	if err := errors.Join(err, printSagaOutcomes(out, shard, counts)); err != nil || !stuck {
 		return err
 	}
 	return printf(out, "\nsome sagas are stuck: see %s, and %s\n",

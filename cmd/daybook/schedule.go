@@ -187,10 +187,7 @@ func (s *settings) printJobDetail(out io.Writer, d jobDetail, now time.Time) err
 	if len(d.Runs) > 0 {
 		errs = append(errs, printLine(out), printRuns(out, d.Runs))
 	}
-	if len(d.Actions) > 0 {
-		errs = append(errs, printLine(out), printScheduleActions(out, d.Actions))
-	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, printScheduleActions(out, d.Actions))...)
 }
 
 func printRuns(out io.Writer, runs []scheduleadmin.Run) error {
@@ -210,9 +207,7 @@ func printRuns(out io.Writer, runs []scheduleadmin.Run) error {
 }
 
 func printScheduleActions(out io.Writer, actions []scheduleadmin.Action) error {
-	w := newTable(out, "WHEN", "ACTION", "TENANT", "ACTOR", "REASON", "RESULT")
-	for _, a := range actions {
+	return printSection(out, actions, []string{"WHEN", "ACTION", "TENANT", "ACTOR", "REASON", "RESULT"}, func(w io.Writer, a scheduleadmin.Action) {
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.At.Format(time.RFC3339), a.Action, sanitize(orDash(a.Tenant), 80), sanitize(a.Actor, 80), sanitize(a.Reason, 200), a.Result)
-	}
-	return w.Flush()
+	})
 }

@@ -138,19 +138,6 @@ func printOverview(out io.Writer, o browse.Overview, now time.Time) {
 	}
 }
 
-// printSection prints a table after an empty line, unless it has no rows.
-func printSection[T any](out io.Writer, rows []T, columns []string, printRow func(io.Writer, T)) {
-	if len(rows) == 0 {
-		return
-	}
-	printLine(out)
-	w := newTable(out, columns...)
-	for _, row := range rows {
-		printRow(w, row)
-	}
-	w.Flush()
-}
-
 func describeStart(e browse.StartEvent) string {
 	if e.Stream == "" {
 		return "-"

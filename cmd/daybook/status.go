@@ -126,11 +126,8 @@ func measure(ctx context.Context, read func() (overview.Reading, error), over ti
 }
 
 func failConditions() []string {
-	all := []string{onSuspicion, string(overview.Warning), string(overview.Critical)}
-	for _, kind := range overview.Kinds() {
-		all = append(all, string(kind))
-	}
-	return all
+	kinds := mapSlice(overview.Kinds(), func(k overview.Kind) string { return string(k) })
+	return append([]string{onSuspicion, string(overview.Warning), string(overview.Critical)}, kinds...)
 }
 
 func (f *statusFlags) addFailOn(list string) error {
@@ -192,7 +189,7 @@ func (f *statusFlags) printState(out io.Writer, r statusReport) error {
 		printf(out, "safe head   %d of %d\n", r.Log.SafeHead, r.Log.Head)
 	}
 	if len(r.Unknown) > 0 {
-		printf(out, "unknown     %s\n", joinParts(r.Unknown))
+		printf(out, "unknown     %s\n", formatList(mapSlice(r.Unknown, func(p overview.Part) string { return string(p) })))
 	}
 	if r.holder != nil && r.Standbys == nil { // a commit that waits for a standby must not be ended
 		printf(out, "held by     %s\n", describeHolder(*r.holder))

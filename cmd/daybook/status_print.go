@@ -61,14 +61,6 @@ func printSpeedups(out io.Writer, all []overview.SpeedupOff) {
 	}
 }
 
-func joinParts(parts []overview.Part) string {
-	names := make([]string, len(parts))
-	for i, part := range parts {
-		names[i] = string(part)
-	}
-	return strings.Join(names, ", ")
-}
-
 // printConsumers prints one row per consumer, or per segment.
 func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
 	if !r.Has(overview.PartConsumers) {
@@ -188,17 +180,12 @@ func whyLate(t schedule.Trouble, now time.Time) string {
 }
 
 func printMirrors(out io.Writer, mirrors []overview.Mirror) error {
-	if len(mirrors) == 0 {
-		return nil
-	}
-	printLine(out)
-	w := newTable(out, "MIRROR", "VIEW", "STATE", "WAITING", "OLDEST", "FAILED", "COPY", "REVISION")
-	for _, m := range mirrors {
+	columns := []string{"MIRROR", "VIEW", "STATE", "WAITING", "OLDEST", "FAILED", "COPY", "REVISION"}
+	return printSection(out, mirrors, columns, func(w io.Writer, m overview.Mirror) {
 		progress := "done"
 		if m.CopyAge > 0 {
 			progress = fmt.Sprintf("%d rows so far", m.Copied)
 		}
 		printf(w, "%s\t%s v%d\t%s\t%d\t%s\t%d\t%s\t%d\n", m.Name, m.View, m.Version, m.State, m.Waiting, overview.Span(m.Age), m.Failed, progress, m.Revision)
-	}
-	return w.Flush()
+	})
 }

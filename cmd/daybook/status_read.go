@@ -60,7 +60,7 @@ func (r *statusReport) identify(ctx context.Context, s *settings, pool *pgxpool.
 		return err
 	}
 	r.Epoch = r.epoch.Epoch
-	store, err := s.openStore(ctx, pool)
+	store, err := s.openStore(ctx, pool, nil)
 	if err != nil {
 		return err
 	}

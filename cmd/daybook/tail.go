@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -105,9 +106,9 @@ func (s *settings) printNoMatch(q browse.TailQuery) {
 
 func (s *settings) printEventLine(e browse.Event) error {
 	if s.json {
-		line, err := e.JSON()
+		line, err := json.Marshal(e)
 		if err == nil {
-			err = printLine(s.out, string(line))
+			err = printLine(s.out, browse.PrintableJSON(line))
 		}
 		return err
 	}

@@ -29,11 +29,6 @@ does not list.`, `tenant delete acme --reason "ticket 1093"`)
 		request := erasure.Request{Tenant: args[0], DeleteTenant: true, Actor: act.options().Actor, Reason: act.reason}
 		return s.delete(cmd.Context(), request, fmt.Sprintf("Delete tenant %q and all its data permanently", args[0]), act, w)
 	}
-	act.addAuditFlags(cmd, true)
-	cmd.Flag("reason").Usage = "reason for the permanent audit record; omit personal data (required)"
-	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
-	w.addWaitFlags(cmd, "the deletion", true)
-	s.addAcceptFlag(cmd)
-	s.addOutputFlag(cmd)
+	s.addErasureFlags(cmd, &act, &w, "the deletion")
 	return cmd
 }

@@ -61,10 +61,7 @@ moved, two shards then take its writes until a process sees both. With TENANT,
 func (s *settings) releaseHeld(ctx context.Context, table tenantsql.Table, copies []tenantsql.Copy) error {
 	silent := fmt.Errorf("give all shards in %s or --shard-url", shardsVariable)
 	if len(s.shards) > 0 {
-		names := make([]string, len(copies))
-		for i, c := range copies {
-			names[i] = c.Tenant
-		}
+		names := mapSlice(copies, func(c tenantsql.Copy) string { return c.Tenant })
 		if err := s.withShards(ctx, func(c *placement.Cluster) (err error) {
 			silent, err = c.Compare(ctx, names...)
 			return err

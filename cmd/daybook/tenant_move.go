@@ -287,13 +287,9 @@ func printMove(out io.Writer, m placement.Move, now time.Time) error {
 }
 
 func printMoves(out io.Writer, moves []placement.Move, now time.Time) error {
-	if len(moves) == 0 {
-		return printLine(out, "no moves")
-	}
-	w := newTable(out, "TENANT", "FROM", "TO", "STATE", "EVENTS", "PAUSE", "REQUESTED", "ACTOR", "NOTE")
-	for _, m := range moves {
+	columns := []string{"TENANT", "FROM", "TO", "STATE", "EVENTS", "PAUSE", "REQUESTED", "ACTOR", "NOTE"}
+	return printTable(out, moves, "no moves", columns, func(w io.Writer, m placement.Move) {
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.Tenant, m.From, m.To, m.State(), moveEvents(m), movePause(m), formatAge(m.RequestedAt, now),
 			sanitize(orDash(m.Actor), 60), sanitize(orDash(cmp.Or(m.Error, m.Obstacle, m.Waiting, m.Reason)), 200))
-	}
-	return w.Flush()
+	})
 }

@@ -15,17 +15,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/transfer"
-	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
 // withTransfer runs f on an explicitly selected store, and shows its progress on standard error.
 func (s *settings) withTransfer(ctx context.Context, f func(transfer.Database, *progressBar) error) error {
 	err := s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
-		store, err := pgstore.New(ctx, pool, pgstore.Config{
-			Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler,
-			Logger: slog.New(slog.DiscardHandler), // the result has the warnings of an import
-		})
+		store, err := s.openStore(ctx, pool, slog.New(slog.DiscardHandler)) // the result has the warnings of an import
 		if err != nil {
 			return err
 		}

@@ -52,15 +52,6 @@ type Event struct {
 // TraceID is the ID of the event's trace. Sagas use an event's own ID if it has no correlation ID.
 func (e Event) TraceID() string { return cmp.Or(e.CorrelationID, e.ID.String()) }
 
-// JSON returns the event as one line of printable characters.
-func (e Event) JSON() (line []byte, err error) {
-	data, err := json.Marshal(e)
-	for _, r := range string(data) {
-		line = appendRune(line, r)
-	}
-	return line, err
-}
-
 func (r Reader) event(e eventstore.RecordedEvent) Event {
 	m := e.Metadata
 	event := Event{

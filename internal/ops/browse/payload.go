@@ -122,6 +122,19 @@ func fromJSON(data []byte) (out []byte, err error) {
 	return out, nil
 }
 
+// PrintableJSON escapes the unprintable characters that JSON permits in strings, and keeps the line breaks between values.
+func PrintableJSON(data []byte) string {
+	var out []byte
+	for _, r := range string(data) {
+		if r == '\n' {
+			out = append(out, '\n')
+		} else {
+			out = appendRune(out, r)
+		}
+	}
+	return string(out)
+}
+
 func appendRune(out []byte, r rune) []byte {
 	if unicode.IsPrint(r) {
 		return utf8.AppendRune(out, r)
