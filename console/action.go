@@ -14,8 +14,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
@@ -155,32 +153,15 @@ func (c *Console) submit(w http.ResponseWriter, r *request, describe actionFunc)
 		return page{}, badRequest("The action was not confirmed. Submit it from its confirmation page.")
 	}
 	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.user.Name, r.addressWith(), nonce))
-	return c.submissions.once(key, func() (page, error) {
-		// A second click aborts the first request, which must still finish.
-		return c.run(context.WithoutCancel(r.http.Context()), r, describe.execute)
-	})
-}
-
-// submissions remembers recent forms, so that a duplicate gets the result of the original.
-type submissions struct {
-	results *lru.Cache[[sha256.Size]byte, func() (page, error)]
-}
-
-func newSubmissions() *submissions {
-	results, _ := lru.New[[sha256.Size]byte, func() (page, error)](maxSubmissions) // fails only for a size below 1
-	return &submissions{results}
-}
-
-// once calls run and returns its result. If the same form is running or has succeeded, it returns that result instead.
-func (s *submissions) once(key [sha256.Size]byte, run func() (page, error)) (page, error) {
 	result := sync.OnceValues(func() (page, error) {
-		p, err := run()
+		// A second click aborts the first request, which must still finish.
+		p, err := c.run(context.WithoutCancel(r.http.Context()), r, describe.execute)
 		if p.Redirect == "" {
-			s.results.Remove(key)
+			c.submissions.Remove(key)
 		}
 		return p, err
 	})
-	if first, found, _ := s.results.PeekOrAdd(key, result); found {
+	if first, found, _ := c.submissions.PeekOrAdd(key, result); found { // the same form is running, or has succeeded
 		result = first
 	}
 	return result()

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +11,8 @@ import (
 	"path"
 	"strings"
 	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/app/instrument/appview"
@@ -45,7 +48,7 @@ type Console struct {
 	logger      *slog.Logger
 	site        *site
 	db          *database
-	submissions *submissions
+	submissions *lru.Cache[[sha256.Size]byte, func() (page, error)] // recent forms, so that a duplicate gets the result of the original
 	trends      *trends
 	monitor     overview.Monitor
 	active      chan struct{} // one element for each request that uses the database or waits for it
@@ -82,8 +85,9 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 	}
 	c := &Console{
 		app: view, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: loadSite(),
-		db: newDatabase(view, app.Shard()), submissions: newSubmissions(), trends: newTrends(), active: make(chan struct{}, maxRequests),
+		db: newDatabase(view, app.Shard()), trends: newTrends(), active: make(chan struct{}, maxRequests),
 	}
+	c.submissions, _ = lru.New[[sha256.Size]byte, func() (page, error)](maxSubmissions) // fails only for a size below 1
 	c.lifetime, c.stop = context.WithCancel(context.Background())
 	return c, nil
 }

@@ -77,19 +77,14 @@ func classify(err error) *failure {
 			"Rebuilds also need USAGE on the schema of the read models.", err)
 	case errors.Is(err, postgres.ErrStandby), pgsql.Is(err, pgsql.ReadOnlyTransaction):
 		return unavailable("The database is read-only", "Connect to the primary server, or wait for the failover to finish.", err)
-	case wraps[*eventstore.HistoryError](err):
+	case errors.As(err, new(*eventstore.HistoryError)):
 		return unavailable("The database was restored or copied", "Run `daybook epoch` to see the next step.", err)
-	case !wraps[*pgconn.ConnectError](err) && (errors.Is(err, context.DeadlineExceeded) || pgsql.Is(err, pgsql.QueryCanceled) || pgsql.IsContention(err)):
+	case !errors.As(err, new(*pgconn.ConnectError)) && (errors.Is(err, context.DeadlineExceeded) || pgsql.Is(err, pgsql.QueryCanceled) || pgsql.IsContention(err)):
 		return unavailable("The database did not answer in time", "Look for a long transaction or a lock in pg_stat_activity, or narrow the filter.", err)
-	case wraps[*pgconn.ConnectError](err), wraps[net.Error](err), pgsql.IsTransient(err), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, pgconn.ErrConnClosed):
+	case errors.As(err, new(*pgconn.ConnectError)), errors.As(err, new(net.Error)), pgsql.IsTransient(err), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, pgconn.ErrConnClosed):
 		return unavailable("The database is unavailable", "Check that PostgreSQL is running and accepts connections from this process.", err)
 	}
 	return &failure{status: http.StatusInternalServerError, Title: "The page could not be loaded", Text: "The console met an unexpected error.", Cause: err}
-}
-
-func wraps[E error](err error) bool {
-	_, ok := errors.AsType[E](err)
-	return ok
 }
 
 // errorPage explains err. The page of a temporary failure refreshes itself until the cause is gone.

@@ -28,23 +28,10 @@ func (v sagaView) awaitsResult(step string) bool {
 }
 
 func (v sagaView) step(name string) admin.StepInfo {
-	if v.steps == nil {
-		v.steps = indexSteps(v.Explanation)
-	}
 	if s := v.steps[name]; s != nil {
 		return *s
 	}
 	return admin.StepInfo{}
-}
-
-func indexSteps(e admin.Explanation) map[string]*admin.StepInfo {
-	steps := map[string]*admin.StepInfo{}
-	for _, list := range [][]admin.StepInfo{e.Done, e.Now, e.Compensated, e.Other} {
-		for n := range list {
-			steps[list[n].Name] = &list[n]
-		}
-	}
-	return steps
 }
 
 // describeAnswer completes a with the form for the result of a step.

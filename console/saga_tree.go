@@ -12,7 +12,12 @@ func isChild(s admin.StepInfo) bool { return s.Kind == string(flow.KindChild) }
 
 // newSagaView indexes an explanation, which can have 1,000 steps.
 func newSagaView(e admin.Explanation) sagaView {
-	v := sagaView{Explanation: e, steps: indexSteps(e), inside: map[string][]admin.Problem{}}
+	v := sagaView{Explanation: e, steps: map[string]*admin.StepInfo{}, inside: map[string][]admin.Problem{}}
+	for _, list := range [][]admin.StepInfo{e.Done, e.Now, e.Compensated, e.Other} {
+		for n := range list {
+			v.steps[list[n].Name] = &list[n]
+		}
+	}
 	for _, p := range e.Problems {
 		if len(p.Items) == 0 {
 			v.indexProblem(p, p.Step)

@@ -11,14 +11,14 @@ import (
 
 func TestDrawingMarksFailedCompensation(t *testing.T) {
 	thrice := admin.AttemptCount{Total: 3, Failed: 3}
-	v := sagaView{Explanation: admin.Explanation{
+	v := newSagaView(admin.Explanation{
 		Order:       []string{"seat", "room", "car", "pay", "mail"},
 		Done:        []admin.StepInfo{{Name: "seat", State: "done"}},
 		Compensated: []admin.StepInfo{{Name: "car", State: "undone"}},
 		Other:       []admin.StepInfo{{Name: "room", State: "undo failed", UndoTried: thrice}, {Name: "pay", State: "refused"}},
 		Commands:    []admin.CommandInfo{{Step: "room", Direction: "do", Type: "reserve"}, {Step: "room", Direction: "undo", Type: "release"}},
 		Problems:    []admin.Problem{{Reason: admin.ReasonCompensationFailed, Step: "room"}},
-	}}
+	})
 	want := []drawnStep{
 		{Name: "seat", Do: stepBox{State: "done"}},
 		{Name: "room", Do: stepBox{State: "compensating", Command: "reserve"}, Undo: stepBox{"stuck", "release", thrice}},
@@ -32,10 +32,10 @@ func TestDrawingMarksFailedCompensation(t *testing.T) {
 }
 
 func TestDrawingDistinguishesFailureFromRefusal(t *testing.T) {
-	steps := sagaView{Explanation: admin.Explanation{
+	steps := newSagaView(admin.Explanation{
 		Order: []string{"pay"},
 		Other: []admin.StepInfo{{Name: "pay", State: "refused", Text: "failed (attempts_exhausted): 503"}},
-	}}.Drawing()
+	}).Drawing()
 	if got := steps[0].Do.State; got != "failed" {
 		t.Errorf("the step is %s, want failed", got)
 	}
@@ -43,24 +43,24 @@ func TestDrawingDistinguishesFailureFromRefusal(t *testing.T) {
 
 func TestRemediesOfferOnlyBlockingDeadLetter(t *testing.T) {
 	blocking := uuid.New()
-	remedies, _ := sagaView{Explanation: admin.Explanation{
+	remedies, _ := newSagaView(admin.Explanation{
 		Letters:  []admin.LetterInfo{{ID: uuid.New()}, {ID: blocking}},
 		Problems: []admin.Problem{{Reason: admin.ReasonDeadLetter, Letter: blocking}},
-	}}.buttons()
+	}).buttons()
 	if len(remedies) != 1 || remedies[0].URL != "deadletter-redrive?id="+blocking.String() {
 		t.Errorf("got remedies %+v, want one redrive of the blocking dead letter", remedies)
 	}
 }
 
 func TestSagaPageShowsWhatWasLeftOut(t *testing.T) {
-	v := sagaView{Explanation: admin.Explanation{
+	v := newSagaView(admin.Explanation{
 		Kind: "process", Order: []string{"reserve", "wrap"},
 		Done: []admin.StepInfo{{Name: "reserve", State: "done"}, {Name: "reserve:a", Of: "reserve", Item: "a", State: "done"}},
 		Other: []admin.StepInfo{
 			{Name: "reserve:b", Of: "reserve", Item: "b", State: "undone", LeftOut: "missed its deadline"},
 			{Name: "wrap", State: "refused", LeftOut: "refused"},
 		},
-	}}
+	})
 	want := []drawnStep{{Name: "reserve", Do: stepBox{State: "done"}, Items: "1 left out, 1 done"}, {Name: "wrap", Do: stepBox{State: "left out"}}}
 	if got := v.Drawing(); !slices.Equal(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
