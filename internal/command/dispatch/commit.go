@@ -173,11 +173,8 @@ const maxIdleInTx = 10 * time.Second
 // shortTxOptions returns the options of a transaction that the server aborts after idleTimeout without a statement.
 // This releases its locks if the process freezes or disappears.
 func shortTxOptions(idleTimeout time.Duration) pgx.TxOptions {
-	if idleTimeout <= 0 || idleTimeout > maxIdleInTx {
-		idleTimeout = maxIdleInTx
-	}
 	return pgx.TxOptions{BeginQuery: fmt.Sprintf(
-		"BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = %d", idleTimeout.Milliseconds())}
+		"BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = %d", min(idleTimeout, maxIdleInTx).Milliseconds())}
 }
 
 // indexPlansSQL makes the transaction use cached generic plans that read by index, even if a table was empty when the
@@ -204,8 +201,3 @@ func (d *Dispatcher) transact(ctx context.Context, db *pgxpool.Pool, queue func(
 }
 
 func (d *Dispatcher) expand(sql string) string { return pgsql.Expand(sql, d.schema) }
-
-// query runs one statement with sendBatch, and passes its rows to read.
-func (d *Dispatcher) query(ctx context.Context, db *pgxpool.Pool, read func(pgx.Rows) error, sql string, args ...any) error {
-	return d.sendBatch(ctx, db, func(b *pgx.Batch) { b.Queue(d.expand(sql), args...).Query(read) })
-}

@@ -69,5 +69,5 @@ func (d *Dispatcher) callHandler(ctx context.Context, c bus.Command, e *entry, t
 			e.noteAttempt(refusals.Possible)
 		}
 	}
-	return d.callBus(ctx, c, e, timeout, d.dispatch)
+	return d.callBus(ctx, c, e, timeout, d.dispatchWithKey)
 }

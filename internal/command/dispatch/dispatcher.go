@@ -95,7 +95,6 @@ type Dispatcher struct {
 	countsEveryCall bool // Config.Attempts was set, so it includes the calls that ask for a pause
 	log             *slog.Logger
 	schema          string
-	dispatch        dispatchFunc
 	bus             *bus.Bus
 	leaseWorker     *lease.Worker
 	sql             struct{ finish, progress, sagaRows string } // frequent statements, expanded once
@@ -140,12 +139,7 @@ const maxHung = 64
 // store get derived keys, as do those of a type that is declared [bus.WithoutKey]. Anything else may be repeated.
 func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*Dispatcher, error) {
 	f := service.ConfigErrors{Prefix: "commands: new dispatcher: "}
-	switch {
-	case source.Carries() != registry.TopicSource(commands.Topic):
-		f.Addf("the source carries %q: subscribe to topic %q", source.Carries(), commands.Topic)
-	case source.StartsAt() != outbox.AtBeginning:
-		f.Addf("the source starts at the head, and would skip earlier commands: leave StartAt unset")
-	}
+	f.Require(source.StartsAt() == outbox.AtBeginning, "the source starts at the head, and would skip earlier commands: leave StartAt unset")
 	err := cfg.validate()
 	f.Require(err == nil, "%w", err)
 	if err := f.Err(); err != nil {
@@ -160,7 +154,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 		timeline: timelineWatch{asking: make(chan struct{}, 1)},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
-	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
+	d.calls.Linger = cancelGrace
 	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(finishSQL), d.expand(progressSQL), d.expand(sagaRowsSQL)
 	reported, _ := d.source.(lease.ReportedSource)
 	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), Run: d.lead, Obstacle: d.obstacle, Source: reported}, cfg.leaseConfig())
@@ -304,8 +298,6 @@ type NotInstalledError = outbox.NotInstalledError
 type Source interface {
 	consumer.Source
 	consumer.Beginner
-	// Carries describes the source's content. It must be "topic commands".
-	Carries() string
 	// StartsAt returns the start position. It must be the beginning, or earlier commands would never run.
 	StartsAt() outbox.Start
 	// Schema returns the PostgreSQL schema of the store.

@@ -19,7 +19,7 @@ func successResult(reply bus.Reply) result {
 	res := result{state: bus.OperationDone, stream: reply.Stream, version: reply.Version, token: reply.Token, stored: true, noEvents: !reply.Written}
 	data, contentType, err := wire.EncodeResult(reply.Result)
 	if err != nil {
-		res.reason = fmt.Sprintf("the command succeeded, but its result is omitted: %v", err)
+		res.omitValue(err)
 		return res
 	}
 	res.value, res.contentType = data, contentType

@@ -96,7 +96,7 @@ func (d *Dispatcher) loadStatuses(ctx context.Context, ids []string) (map[uuid.U
 		return nil, nil
 	}
 	found := map[uuid.UUID]storedStatus{}
-	err := d.query(ctx, d.db, func(rows pgx.Rows) error {
+	read := func(rows pgx.Rows) error {
 		var id uuid.UUID
 		var s storedStatus
 		var age, delay time.Duration
@@ -107,6 +107,7 @@ func (d *Dispatcher) loadStatuses(ctx context.Context, ids []string) (map[uuid.U
 			return nil
 		})
 		return err
-	}, statusesSQL, ids)
+	}
+	err := d.sendBatch(ctx, d.db, func(b *pgx.Batch) { b.Queue(d.expand(statusesSQL), ids).Query(read) })
 	return found, err
 }

@@ -101,17 +101,12 @@ func TestSwitchingSources(t *testing.T) {
 func TestNewDispatcherRejectsLossySources(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	for name, cfg := range map[string]delivery.SubscriptionConfig{
-		"another topic": {Topic: "orders", Group: "g"},
-		"StartAt":       {Topic: commands.Topic, Group: "g", StartAt: outbox.AtHead},
-	} {
-		s, err := delivery.NewDirect(f.store.Outbox(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := NewDispatcher(f.pool, s, f.bus, Config{}); err == nil || !strings.Contains(err.Error(), "the source") {
-			t.Errorf("%s: got %v, want an error about the source", name, err)
-		}
+	s, err := delivery.NewDirect(f.store.Outbox(), delivery.SubscriptionConfig{Topic: commands.Topic, Group: "g", StartAt: outbox.AtHead})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := NewDispatcher(f.pool, s, f.bus, Config{}); err == nil || !strings.Contains(err.Error(), "the source") {
+		t.Errorf("got %v, want an error about the source", err)
 	}
 }
 
