@@ -80,7 +80,7 @@ func (c *StatusCache) update(reading Reading, err error, now time.Time) {
 		c.heldUp.Store(len(urgent) > 0 && (urgent[0].Kind == TableLocked || urgent[0].Kind == StandbyMissing))
 	}
 	switch {
-	case c.problem.Load() != nil, c.monitor.Undecided():
+	case c.problem.Load() != nil, c.monitor.observer.Undecided(): // the next reading will know more about a new lock
 		c.expires = now.Add(statusProblemFor)
 	case incomplete, errors.Is(err, context.DeadlineExceeded):
 		c.expires = now.Add(statusUnknownFor)

@@ -107,9 +107,6 @@ func (m *Monitor) Guard(ctx context.Context, pool *pgxpool.Pool, schema string, 
 	return interrupted
 }
 
-// Undecided reports whether the latest reading saw a new lock, about which the next one will know more.
-func (m *Monitor) Undecided() bool { return m.observer.Undecided() }
-
 // isExhausted reports whether all connections of pool stay in use.
 func isExhausted(ctx context.Context, pool *pgxpool.Pool) bool {
 	if stat := pool.Stat(); stat.AcquiredConns() < stat.MaxConns() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/store/placement"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -41,7 +42,7 @@ func TestAnArrivalNeedsAMove(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	target := Reading{
-		At: now, Shard: "s2", copies: map[string]tenantCopy{"acme": {State: tenancy.Arriving}},
+		At: now, Shard: "s2", copies: map[string]tenantsql.Copy{"acme": {State: tenancy.Arriving}},
 		Tenants: map[tenancy.State]TenantGroup{tenancy.Arriving: {Count: 1, Oldest: "acme", Since: now.Add(-time.Hour)}},
 	}
 	target.checkTenants()

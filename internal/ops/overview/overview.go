@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/viewcheck"
 	"github.com/daybook-go/daybook/internal/store/blocking"
 	"github.com/daybook-go/daybook/internal/store/placement"
+	"github.com/daybook-go/daybook/internal/store/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -74,9 +75,9 @@ type Reading struct {
 	deniedRoles    []string        // connected, but without access to the store; read only if a process is lost
 	unguarded      bool            // the store has tenants, but does not check appends
 	cluster        string
-	knownShards    []string              // the directory knows all; another shard knows only the directory
-	copies         map[string]tenantCopy // of a shard: the tenants that it has, had or places
-	adopted        bool                  // another store adopts this one, which is read-only
+	knownShards    []string                  // the directory knows all; another shard knows only the directory
+	copies         map[string]tenantsql.Copy // of a shard: the tenants that it has, had or places
+	adopted        bool                      // another store adopts this one, which is read-only
 	everErased     bool
 	deletion       erasure.Status // the oldest unfinished deletion of a stream, or zero
 	diskFull       bool

@@ -2,7 +2,6 @@ package overview
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/projection/versions"
-	"github.com/daybook-go/daybook/internal/saga/flow"
 	"github.com/daybook-go/daybook/internal/store/bulk"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
@@ -35,9 +33,7 @@ func (r *reader) readFailingSteps(ctx context.Context, s *Saga) error {
 	var stored []byte
 	var instances int
 	_, err := pgx.ForEachRow(r.query(ctx, r.withoutPaused(failingStepsSQL), s.Saga, maxSkipped), []any{&key, &stored}, func() error {
-		var progress flow.Progress
-		_ = json.Unmarshal(stored, &progress) // the manager reports progress that cannot be decoded
-		for _, step := range progress.Steps {
+		for _, step := range stepsOf(stored) {
 			f := step.Failure(r.At)
 			if f.Attempts < 2 || r.age(f.Since) < retryGrace {
 				continue

@@ -77,9 +77,6 @@ func (p Problem) ofShard(name string) Problem {
 
 const recoverMove = "Recover the target of its move to a time after the move, or the source to a time before it."
 
-// tenantCopy is a tenant on one shard.
-type tenantCopy = tenantsql.Copy
-
 // checkCopies reports the first tenants that a restore has left on two shards or, if all shards were read, on none.
 func (r *Reading) checkCopies(shards []Reading, allRead bool) {
 	copies := map[string]placement.Copies{}
