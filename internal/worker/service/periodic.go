@@ -20,8 +20,8 @@ type Periodic struct {
 	Failed, Recovered string // the log messages for a failure, and for the first success after failures
 	Critical          bool   // log every failure as an error; by default only the first of a series is logged, as a warning
 	Do                func(context.Context) error
-	Reporter          *report.Reporter
-	Name              string // of the task in the report
+	Reporter          *report.Reporter // may be nil
+	Name              string           // of the task in the report
 }
 
 // Run repeats the task until ctx ends.

@@ -16,7 +16,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -169,7 +168,7 @@ func TestPeriodicLogsOnlyChanges(t *testing.T) {
 	var lines livetest.LogBuffer
 	busy := errors.New("busy")
 	results := []error{nil, busy, busy, nil, nil}
-	service.Periodic{Reporter: new(report.Reporter), Logger: lines.Logger(), Failed: "failed", Recovered: "recovered", Do: func(context.Context) (err error) {
+	service.Periodic{Logger: lines.Logger(), Failed: "failed", Recovered: "recovered", Do: func(context.Context) (err error) {
 		if len(results) == 0 {
 			cancel()
 			return ctx.Err()
