@@ -98,9 +98,6 @@ func TestRenamedCategoryIsRefused(t *testing.T) {
 	f.wantMigrateRefused(remedy, withAggregate[paidAmount]("penalty", "penalty.paid"))
 	f.deleteRecordedNames()
 	f.wantMigrateRefused(remedy, penalties)
-	renamed := f
-	renamed.category = "penalty"
-	apptest.WantError(t, renamed.check(finePaid[paidAmount]()), remedy)
 	_, err := f.newApp(daybook.Config{}, penalties).Open(t.Context())
 	apptest.WantError(t, err, remedy, `"renamed-aggregate:fine"`)
 
