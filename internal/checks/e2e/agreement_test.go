@@ -40,6 +40,8 @@ type errandInput struct {
 	instead func(*sagatest.Scenario)
 	outcome errandOutcome
 	isTime  bool
+	// otherOrders are the remaining orders of outcome.sent that a scenario may have.
+	otherOrders [][]errandCommand
 }
 
 // An App runs many instances on seeded inputs, one input per instance and round. A scenario then gets the inputs of each
@@ -256,6 +258,11 @@ func (a *errandApp) checkExecuted(in *errandInstance) {
 
 // replay gives the inputs of an instance to a scenario. It starts again whenever it has to replace an input.
 func (a *errandApp) replay(in *errandInstance) {
+	for n, input := range in.trace {
+		if input.isTime {
+			in.trace[n].otherOrders = retryOrders(input.outcome.sent)[1:]
+		}
+	}
 	for {
 		var reached *errandInput
 		var delivering bool
@@ -272,6 +279,10 @@ func (a *errandApp) replay(in *errandInstance) {
 		if failure == "" {
 			return
 		}
+		if len(reached.otherOrders) > 0 && strings.Contains(failure, "ThenSends") {
+			reached.outcome.sent, reached.otherOrders = reached.otherOrders[0], reached.otherOrders[1:]
+			continue
+		}
 		asksForCause := strings.Contains(failure, "ReactKey") || strings.Contains(failure, "OnKey")
 		if _, missed := reached.event.(errandHeld); missed && delivering && asksForCause && reached.outcome.stuck != "" {
 			return // both report the mistake in the definition
@@ -283,6 +294,25 @@ func (a *errandApp) replay(in *errandInstance) {
 		reached.deliver = reached.instead
 		reached.instead = nil
 	}
+}
+
+// retryOrders returns sent, and then sent with its retries in each other order. The jitter of a retry derives from the ID
+// of its command, which differs between stores.
+func retryOrders(sent []errandCommand) (orders [][]errandCommand) {
+	if len(sent) < 2 {
+		return [][]errandCommand{sent}
+	}
+	for n := range sent {
+		if n > 0 && (sent[0].previous == uuid.Nil || sent[n].previous == uuid.Nil) {
+			continue
+		}
+		swapped := slices.Clone(sent)
+		swapped[0], swapped[n] = swapped[n], swapped[0]
+		for _, rest := range retryOrders(swapped[1:]) {
+			orders = append(orders, slices.Concat(swapped[:1], rest))
+		}
+	}
+	return orders
 }
 
 func (a *errandApp) expect(s *sagatest.Scenario, in *errandInstance, input errandInput) {
