@@ -48,7 +48,9 @@ needs confirmation. The application's workers must be running.`,
 				maxFailures = -1 // the API's value for no limit
 			}
 			return s.changeDeadLetters(cmd.Context(), "redrive", args, &sel, act, func(letters *deadletter.Letters, selection deadletter.Selection, o deadletter.Options) error {
-				o.Rate, o.Canary, o.MaxFailures = rate, canary, maxFailures
+				o.Rate = rate
+				o.Canary = canary
+				o.MaxFailures = maxFailures
 				plan, err := letters.Redrive(cmd.Context(), selection, o)
 				if err != nil {
 					return err

@@ -83,7 +83,11 @@ func (c Config) withDefaults() Config {
 	c.tick = cmp.Or(c.tick, defaultTick)
 	c.slowCallLimit = cmp.Or(c.slowCallLimit, defaultSlowCall)
 	l := c.leaseConfig().WithDefaults()
-	c.BatchSize, c.MaxParked, c.Logger, c.Observer, c.probe = l.BatchSize, l.MaxParked, l.Logger, l.Observer, l.Probe
+	c.BatchSize = l.BatchSize
+	c.MaxParked = l.MaxParked
+	c.Logger = l.Logger
+	c.Observer = l.Observer
+	c.probe = l.Probe
 	return c
 }
 
