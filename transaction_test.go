@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -190,7 +191,7 @@ func TestExpectedVersionIsCheckedOrStopsTheWrite(t *testing.T) {
 		daybook.Handle(app, "note", func(ctx context.Context, _ string, _ note) (bus.Reply, error) {
 			_, err := app.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("note", "a"), eventstore.AnyVersion, eventstore.EventData{Type: "noted"}))
 			return bus.Reply{}, err
-		}, bus.WithoutKey())
+		}, bus.WithoutKey(), bus.ChecksVersion())
 	})
 	if _, err := app.Send(t.Context(), "a", note{}, bus.IfVersion(eventstore.Exactly(9))); !errors.Is(err, aggregate.ErrMisuse) {
 		t.Errorf("an append for any version: got %v, want ErrMisuse", err)
@@ -211,6 +212,55 @@ func TestExpectedVersionIsCheckedOrStopsTheWrite(t *testing.T) {
 		}
 	}
 	p.want(t, map[string]int64{"a": 102})
+}
+
+func TestHandlerWithoutKeyGetsNoVersionUnlessItChecksIt(t *testing.T) {
+	t.Parallel()
+	type (
+		ignoring struct{}
+		checking struct{}
+	)
+	app, p := startPots(t, func(app *daybook.App, _ pots) {
+		daybook.Handle(app, "ignoring", func(ctx context.Context, id string, _ ignoring) (bus.Reply, error) {
+			outer, _ := bus.CommandFrom(ctx)
+			return app.Send(ctx, id, fillPot{1}, bus.WithKey(outer.Key+"/fill"))
+		}, bus.WithoutKey())
+		daybook.Handle(app, "checking", func(ctx context.Context, id string, _ checking) (bus.Reply, error) {
+			outer, _ := bus.CommandFrom(ctx)
+			return app.Send(ctx, id, fillPot{10}, bus.WithKey(outer.Key+"/fill"), bus.IfVersion(*outer.Expected))
+		}, bus.WithoutKey(), bus.ChecksVersion())
+	})
+	stale := bus.IfVersion(eventstore.Exactly(9))
+	_, sendErr := app.Send(t.Context(), "a", ignoring{}, stale)
+	_, enqueueErr := app.Enqueue(t.Context(), "a", ignoring{}, stale)
+	stored, err := app.Bus().Prepare(t.Context(), ignoring{}, bus.To("a"))
+	livetest.Check(t, err)
+	stale(&stored)
+	_, dispatchErr := app.Bus().Dispatch(t.Context(), stored)
+	for call, err := range map[string]error{"Send": sendErr, "Enqueue": enqueueErr, "Dispatch": dispatchErr} {
+		if !errors.Is(err, aggregate.ErrMisuse) || !strings.Contains(err.Error(), "bus.ChecksVersion()") {
+			t.Errorf("%s: got %v, want ErrMisuse with the remedy", call, err)
+		}
+	}
+	if _, err := app.Send(t.Context(), "a", checking{}, stale); !errors.Is(err, aggregate.ErrVersion) {
+		t.Errorf("at another version: got %v, want ErrVersion", err)
+	}
+	_, err = app.Send(t.Context(), "a", checking{}, bus.IfVersion(eventstore.Exactly(1)))
+	livetest.Check(t, err)
+	_, err = app.Send(t.Context(), "a", ignoring{}, bus.IfVersion(eventstore.AnyVersion))
+	livetest.Check(t, err)
+	p.want(t, map[string]int64{"a": 111})
+
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Caller: commandhttp.Anonymous})
+	livetest.Check(t, err)
+	commandhttp.Command(api, "POST /checking", commandhttp.Endpoint[checking]{IfMatch: commandhttp.Required})
+	commandhttp.Command(api, "POST /unversioned", commandhttp.Endpoint[ignoring]{})
+	defer func() {
+		if text := fmt.Sprint(recover()); !strings.Contains(text, "POST /ignoring") || !strings.Contains(text, "bus.ChecksVersion()") {
+			t.Errorf("an endpoint with IfMatch: got the panic %s, want one with the pattern and the remedy", text)
+		}
+	}()
+	commandhttp.Command(api, "POST /ignoring", commandhttp.Endpoint[ignoring]{IfMatch: commandhttp.Optional})
 }
 
 func TestDuplicateOfATransactionSurvivesReleases(t *testing.T) {

@@ -79,9 +79,6 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
 		reply.Repeated = reply.Repeated || state.keyed && aggregates.KeyRepeated(handlerCtx)
-		if err == nil && !reply.Repeated {
-			c.reportIgnored(handlerCtx)
-		}
 		_, own := aggregate.KeyRefusal(handlerCtx)
 		state.spent = state.keyed && aggregates.KeyRepeated(handlerCtx) && (own || errors.Is(err, aggregate.ErrExpired))
 		if !own && state.route.isFailure(err) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"reflect"
 	"slices"
@@ -103,7 +104,8 @@ type Endpoint[C any] struct {
 }
 
 // Command adds a route that sends a command of type C. The pattern is an [http.ServeMux] pattern with a method. Command
-// panics if the pattern is invalid or conflicts with another.
+// panics if the pattern is invalid or conflicts with another, or if the endpoint has IfMatch and its handler needs
+// [bus.ChecksVersion].
 //
 // The response has a [TokenHeader]. Unless the endpoint is [Unversioned], it also has the ETag of the
 // changed stream.
@@ -113,6 +115,9 @@ type Endpoint[C any] struct {
 // the current state of the same operation, without Idempotency-Replayed. The preference is ignored if Config.Operations
 // is nil or If-Match lists several versions. Preference-Applied names the preferences that were honoured.
 func Command[C any](a *API, pattern string, e Endpoint[C]) {
+	if err := inner.Of(a.cfg.Bus).RefuseVersion(reflect.TypeFor[C]()); err != nil && e.IfMatch != Unversioned {
+		panic(fmt.Sprintf("commandhttp: %q has IfMatch: %v", pattern, err))
+	}
 	if e.Decode == nil {
 		e.Decode = DecodeJSON[C]
 	}
