@@ -252,8 +252,8 @@ func TestIfVersion(t *testing.T) {
 	if _, err := accounts.Handle(aggregates.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide); !errors.Is(err, aggregate.ErrVersion) {
 		t.Errorf("version from the context: got %v, want ErrVersion", err)
 	}
-	if _, err := accounts.Handle(aggregates.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide, aggregate.IfVersion(eventstore.Exactly(1))); err != nil {
-		t.Errorf("got %v, want the option to override the context", err)
+	if _, err := accounts.Handle(aggregates.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide, aggregate.IfVersion(eventstore.AnyVersion)); err != nil {
+		t.Errorf("got %v, want AnyVersion to override the context", err)
 	}
 	// The version is also checked in the append, so the command is not merged.
 	runs := 0

@@ -27,8 +27,7 @@ func (internals) ContextWithIdempotencyKey(ctx context.Context, key string, opts
 	return context.WithValue(ctx, idempotencyContextKey{}, &option)
 }
 
-// ContextWithVersion returns a context that sets the expected version for Handle, as [IfVersion] does. An option passed
-// to the call takes precedence.
+// ContextWithVersion returns a context that sets the expected version for Handle, as [IfVersion] does.
 //
 // Transact checks the member whose ID or stream the command was sent to, or else its only member. If there is no such
 // member, and the function has not compared [Member.Version] itself, it fails with [ErrMisuse] and stores nothing.

@@ -41,7 +41,8 @@ func (o versionOption) applyHandle(c *handleConfig) { c.expectedVersion = &o.wan
 
 // IfVersion makes Handle return a [*VersionError] unless the aggregate is at the expected version, both when it is
 // loaded and when its events are stored. Use it when the caller acts on a version that it has seen, as with the
-// If-Match header. A duplicate is not checked, because the original call was.
+// If-Match header. A duplicate is not checked, because the original call was. In the handler of a command that expects
+// a version, the aggregate must have that one too, unless v is [eventstore.AnyVersion].
 //
 // [Transact] rejects this option with [ErrMisuse]. Compare [Member.Version] instead.
 func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption{v} }
@@ -126,6 +127,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	defer c.uses.end()
 	c.uses.add(r.cache, stream) // the wait in the queue counts too
 	var m *member
+	sent := c.pendingVersion(ctx)
 	c.run = func(w *Work) error {
 		ref := r.in(w, id)
 		m = ref.m
@@ -133,6 +135,9 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 			have, err := ref.version()
 			if err != nil {
 				return err
+			}
+			if sent != nil && *want != eventstore.AnyVersion && want.Holds(have) {
+				want = sent // the handler's own version does not replace that of its command
 			}
 			if !want.Holds(have) {
 				return &VersionError{Stream: short, Want: *want, Have: have}

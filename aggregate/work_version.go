@@ -11,15 +11,27 @@ import (
 	"github.com/daybook-go/daybook/internal/base/ctxvalue/tenancy"
 )
 
-// requireVersion makes the unit of work enforce the version that ctx expects. A later call of a handler is exempt once
-// the version has been checked, because that version is then in the past.
-func (c *command) requireVersion(ctx context.Context) {
+// pendingVersion returns the version that ctx expects, or nil. A later call of a handler is exempt once the version has
+// been checked, because that version is then in the past.
+func (c *command) pendingVersion(ctx context.Context) *eventstore.ExpectedVersion {
 	want := versionFromContext(ctx)
-	usesKey := c.config.key == nil && keyFromContext(ctx) != nil
-	if want == nil || *want == eventstore.AnyVersion || !usesKey && aggregates.VersionChecked(ctx) {
+	if want == nil || *want == eventstore.AnyVersion || !c.usesKeyOf(ctx) && aggregates.VersionChecked(ctx) {
+		return nil
+	}
+	return want
+}
+
+func (c *command) usesKeyOf(ctx context.Context) bool {
+	return c.config.key == nil && keyFromContext(ctx) != nil
+}
+
+// requireVersion makes the unit of work enforce the pending version.
+func (c *command) requireVersion(ctx context.Context) {
+	want := c.pendingVersion(ctx)
+	if want == nil {
 		return
 	}
-	run, registered := c.run, c.registered
+	run, registered, usesKey := c.run, c.registered, c.usesKeyOf(ctx)
 	c.run = func(w *Work) error {
 		err := run(w)
 		checked, mismatch := w.checkVersion(keydetail.HandlerFrom(ctx).Target, *want)
