@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -16,19 +17,27 @@ type detachedConsumer struct {
 	topic   string
 }
 
+// unlocated has the consumers that are in Subscribe of a wrapper which may hide any client, such as a function.
+var unlocated sync.Map
+
 // Announce tells the client behind wrapper, if there is one, that a subscription or inbox is about to subscribe. Call
-// withdraw when the attempt has failed or its channel is closed.
-func Announce(wrapper message.Subscriber, topic string, monitor *brokerstatus.Monitor) (withdraw func()) {
+// returned after Subscribe, and withdraw when the attempt has failed or its channel is closed.
+func Announce(wrapper message.Subscriber, topic string, monitor *brokerstatus.Monitor) (returned, withdraw func()) {
+	nothing := func() {}
 	switch wrapper.(type) {
 	case *Client, *subscriber:
-		return func() {}
+		return nothing, nothing
 	}
-	s := find[subscriber](wrapper).Value
-	if s == nil {
-		return func() {}
+	switch found := find[subscriber](wrapper); {
+	case found.Value != nil:
+		s := found.Value
+		s.client.detached.Store(monitor, detachedConsumer{monitor, s, topic})
+		return nothing, func() { s.client.detached.Delete(monitor) }
+	case found.Unreadable:
+		unlocated.Store(monitor, detachedConsumer{monitor: monitor, topic: topic})
+		return func() { unlocated.Delete(monitor) }, nothing
 	}
-	s.client.detached.Store(monitor, detachedConsumer{monitor, s, topic})
-	return func() { s.client.detached.Delete(monitor) }
+	return nothing, nothing
 }
 
 // detachedConsumers includes those that wrap the whole client, because their wrapper may call Durable.
@@ -43,7 +52,11 @@ func (s *subscriber) detachedConsumers() (found []detachedConsumer) {
 
 // refuseDetachedInbox fails if a subscription that is not durable may be the one that an inbox has announced.
 func (s *subscriber) refuseDetachedInbox(topic string) error {
-	for _, c := range s.detachedConsumers() {
+	consumers := s.detachedConsumers()
+	for _, value := range unlocated.Range {
+		consumers = append(consumers, value.(detachedConsumer))
+	}
+	for _, c := range consumers {
 		if s.durable == nil && c.topic == topic && c.monitor.Durable != "" {
 			return fmt.Errorf("%s: inbox %q would lose the messages of %q while no process runs, because its wrapper hides Durable and "+
 				"replaces the context of Subscribe: pass that context on, or wrap broker.Durable(%[2]q)", s.client.kind, c.monitor.Durable, topic)

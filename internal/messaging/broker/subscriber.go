@@ -31,6 +31,7 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	request := Request{Topic: topic, Durable: s.durable}
 	if monitor, ok := brokerstatus.From(ctx); ok && monitor.Consumer {
 		s.client.detached.Delete(monitor)
+		unlocated.Delete(monitor)
 		if request.Durable == nil && monitor.Durable != "" {
 			request.Durable = &monitor.Durable
 		}

@@ -35,6 +35,14 @@ func (d detaching) Subscribe(ctx context.Context, topic string) (<-chan *message
 	return d.Subscriber.Subscribe(unrelated, topic)
 }
 
+type subscribeFunc func(context.Context, string) (<-chan *message.Message, error)
+
+func (subscribeFunc) Close() error { return nil }
+
+func (f subscribeFunc) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	return f(ctx, topic)
+}
+
 func TestInboxIsDurableBehindAWrapper(t *testing.T) {
 	t.Parallel()
 	driver := recordingDriver{names: make(chan string, 1)}
@@ -50,12 +58,14 @@ func TestInboxIsDurableBehindAWrapper(t *testing.T) {
 		subscriber       message.Subscriber
 		durable, refusal string
 	}{
-		"broker":           {client, "stock@v2", ""},
-		"wrapped broker":   {wrapper{client}, "stock@v2", ""},
-		"decorated broker": {decorated, "stock@v2", ""},
-		"wrapped durable":  {wrapper{client.Durable("own")}, "own", ""},
-		"detached durable": {detaching{client.Durable("own")}, "own", ""},
-		"detached broker":  {detaching{client}, "", `wrap broker.Durable("stock@v2")`},
+		"broker":            {client, "stock@v2", ""},
+		"wrapped broker":    {wrapper{client}, "stock@v2", ""},
+		"decorated broker":  {decorated, "stock@v2", ""},
+		"wrapped durable":   {wrapper{client.Durable("own")}, "own", ""},
+		"detached durable":  {detaching{client.Durable("own")}, "own", ""},
+		"function":          {subscribeFunc(client.Subscribe), "stock@v2", ""},
+		"detached function": {subscribeFunc(detaching{client}.Subscribe), "", `wrap broker.Durable("stock@v2")`},
+		"detached broker":   {detaching{client}, "", `wrap broker.Durable("stock@v2")`},
 	} {
 		in, err := New(pool, tt.subscriber, inbox.Config{Name: "stock", Version: 2, Topic: topic}, recordMessage)
 		livetest.Check(t, err)

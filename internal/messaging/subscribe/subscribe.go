@@ -105,10 +105,11 @@ func (s *Status) Run(ctx context.Context, subscriber message.Subscriber, topic s
 	}
 	for retry := (backoff.Exponential{}); ctx.Err() == nil; retry.Sleep(ctx) {
 		monitor := &brokerstatus.Monitor{Consumer: true, Report: func(err error) { record(true, err) }, Durable: s.Durable}
-		withdraw := broker.Announce(subscriber, topic, monitor)
+		returned, withdraw := broker.Announce(subscriber, topic, monitor)
 		reported := make(chan struct{})
 		slow := time.AfterFunc(slowAfter, func() { record(false, errSlow); close(reported) })
 		messages, err := open(monitor.Attach(ctx), subscriber, topic)
+		returned()
 		if !slow.Stop() {
 			<-reported
 		}
