@@ -26,7 +26,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
-	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -203,67 +202,6 @@ func TestNewVersionThatCanReadOnlyItsTopicIsRefused(t *testing.T) {
 	livetest.Check(t, release(placedOrders).Migrate(t.Context()))
 }
 
-// An old process writes no outbox rows for a route that it lacks.
-func TestSubscriptionWaitsUntilEveryProcessHasItsRoute(t *testing.T) {
-	t.Parallel()
-	broker := newChannel(t)
-	all := func(app *daybook.App) {
-		app.Publish("placed", broker)
-		app.Project(placedOrders)
-		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "placed"})
-	}
-	named := func(app *daybook.App) { subscribeToPlaced(app, broker) }
-	widened := func(app *daybook.App) {
-		app.PublishRoute(eventstore.Route{Topic: "placed", Types: []string{"order.paid", "order.placed"}}, broker)
-		app.Project(placedOrders)
-		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "placed"}, placedOrders)
-	}
-	narrow := []eventstore.Route{{Topic: "placed", Types: []string{"order.paid"}}}
-	for name, tt := range map[string]struct {
-		running   []eventstore.Route
-		subscribe func(*daybook.App)
-		refused   bool
-	}{
-		"new topic":             {nil, all, true},
-		"new filtered topic":    {nil, named, true},
-		"route loses a filter":  {narrow, all, true},
-		"route gains a type":    {narrow, widened, true},
-		"topic was deployed":    {[]eventstore.Route{{Topic: "placed"}}, all, false},
-		"the type was deployed": {[]eventstore.Route{placedRoute}, named, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			pool := pgtest.New(t)
-			old := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
-				apptest.RegisterOrders(app)
-				for _, route := range tt.running {
-					app.PublishRoute(route, nil)
-				}
-			}, daybook.API))
-			isRunning := func() bool {
-				processes, err := report.Read(t.Context(), pool, "")
-				livetest.Check(t, err)
-				return len(processes) > 0 && processes[0].State == report.Alive
-			}
-			livetest.Eventually(t, "the old process reports", isRunning)
-			migrate := func() error {
-				return apptest.New(t, pool, func(app *daybook.App) {
-					apptest.RegisterOrders(app)
-					tt.subscribe(app)
-				}).Migrate(t.Context())
-			}
-			if tt.refused {
-				for range 2 { // a refusal must not record the route
-					apptest.WantError(t, migrate(), "topic-lacks-history:placed", "deploy the route to every process first")
-				}
-				old.Close()
-				livetest.Eventually(t, "the old process stops", func() bool { return !isRunning() })
-			}
-			livetest.Check(t, migrate())
-		})
-	}
-}
-
 func TestProjectionOfATopicResumesFromItsCheckpoint(t *testing.T) {
 	t.Parallel()
 	var calls atomic.Int64
@@ -316,5 +254,5 @@ func TestSettingsAndTopicsThatCannotApplyAreRefused(t *testing.T) {
 	})
 	apptest.WantError(t, app.Migrate(t.Context()), "the function is nil", "BatchSize: -1", `"inline" version 1 is inline`,
 		`does not publish topic "plcaed"`, `already consumes "placed"`, "remove FromLog", `"order_status" version 1 is inline or not registered`,
-		`reads ["order.paid" "order.shipped"], which the route leaves out`, "projection 1 is nil", "give each mirror its own name")
+		`reads "order.paid" of category "order", "order.shipped" of category "order", which the route leaves out`, "projection 1 is nil", "give each mirror its own name")
 }

@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -20,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/projection/projector"
 	"github.com/daybook-go/daybook/internal/saga/sagamanager"
 	"github.com/daybook-go/daybook/internal/saga/scheduler"
+	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/store/pgstore"
 	"github.com/daybook-go/daybook/internal/worker/consumer"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -66,9 +68,16 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		}
 	}
 
-	// subscribe returns nil if the subscription is invalid. catchUp is nil unless the topic gives its readers what the log would.
-	subscribe := func(s *wiring.Subscription, catchUp consumer.Source) *delivery.Subscription {
-		config := delivery.SubscriptionConfig{SubscriptionConfig: s.Config, CatchUp: catchUp}
+	// subscribe returns nil if the subscription is invalid. matchesLog is set if the topic gives its readers what the log would.
+	subscribe := func(s *wiring.Subscription, matchesLog bool) *delivery.Subscription {
+		config := delivery.SubscriptionConfig{SubscriptionConfig: s.Config}
+		if matchesLog {
+			log, types := eventlog.Reader{DB: a.pool, Schema: cfg.Schema, Mode: pgx.QueryExecModeExec}, w.TypesReadFrom(s)
+			config.CatchUp = from.log()
+			config.Unrouted = func(ctx context.Context, after, through int64) (bool, error) {
+				return log.HasUnrouted(ctx, s.Config.Topic, types, after, through)
+			}
+		}
 		topic, err := delivery.NewSubscription(from.outbox(), s.Broker, config)
 		errs = append(errs, err)
 		s.Active.Store(topic)
@@ -76,7 +85,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	}
 	events, queued := from.log, dispatch.Local(from.outbox())
 	if s := w.EventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
-		if topic := subscribe(s, from.log()); topic != nil {
+		if topic := subscribe(s, true); topic != nil {
 			events = func() consumer.Source { return topic }
 		}
 	}
@@ -84,18 +93,14 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	if s := w.CommandTopic; s == nil {
 		relay.LocalTopics = append(relay.LocalTopics, commands.Topic)
 	} else if cfg.hasRole(Sagas) {
-		if topic := subscribe(s, nil); topic != nil {
+		if topic := subscribe(s, false); topic != nil {
 			queued = topic
 		}
 	}
 	ownTopics := map[*wiring.Subscription]*delivery.Subscription{}
 	for _, s := range w.ProjectionTopics {
 		if cfg.hasRole(Projections) {
-			var catchUp consumer.Source
-			if w.MatchesLog(s) {
-				catchUp = from.log()
-			}
-			ownTopics[s] = subscribe(s, catchUp)
+			ownTopics[s] = subscribe(s, w.MatchesLog(s))
 		}
 	}
 

@@ -211,7 +211,7 @@ func printImport(w io.Writer, r transfer.ImportResult, dryRun bool) error {
 		printf(w, "These sagas and reactors react to the events: %s.\n", strings.Join(r.Sagas, ", "))
 	}
 	if len(r.Rebuild) > 0 {
-		printf(w, "These projections read a subscription and miss the events, so rebuild them: %s.\n", strings.Join(r.Rebuild, ", "))
+		printf(w, "These projections read only a topic and miss the events, so let a new version read the log: %s.\n", strings.Join(r.Rebuild, ", "))
 	}
 	if r.LacksLifecycle {
 		printLine(w, "The file is from an earlier release, and does not say which streams are closed: export again with this release, and import that file too.")

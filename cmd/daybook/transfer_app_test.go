@@ -179,7 +179,7 @@ func TestImportSurprisesNoConsumer(t *testing.T) {
 	livetest.Check(t, apptest.New(t, s.pool, apptest.RegisterShop).Migrate(t.Context()))
 	livetest.Exec(t, s.pool, `INSERT INTO daybook.consumers (consumer, version, kind, source) VALUES ('remote', 1, 'projection', 'topic orders')`)
 	wantContains(t, s.run(placed("1"), "import", "-", "--dry-run"), "no effects", "--run-sagas")
-	wantContains(t, s.run(placed("1"), "import", "-", "--run-sagas"), "react to the events: checkout.", "rebuild them: remote.")
+	wantContains(t, s.run(placed("1"), "import", "-", "--run-sagas"), "react to the events: checkout.", "read the log: remote.")
 	wantContains(t, s.run(placed("1"), "import", "-"), "skipped 1")
 	if n := livetest.QueryValue[int](t, s.pool, `SELECT count(*) FROM daybook.outbox`); n != 0 {
 		t.Errorf("got %d outbox rows, want none", n)

@@ -8,8 +8,8 @@ import (
 
 // ImportConfig configures [Store.Import]. The zero value works.
 type ImportConfig struct {
-	// Publish applies the App's routes to the events. Default false: brokers do not receive them, and a projection that is
-	// already fed by a subscription needs a rebuild. Skipped events are never published.
+	// Publish applies the App's routes to the events. Default false: brokers do not receive them, and a projection that
+	// can read only its topic misses them. Skipped events are never published.
 	Publish bool
 	// RunEffects lets handlers, windows, sagas and reactors treat the events as new ones, except those that
 	// already have [eventstore.FlagMoved]. Default false: Import gives every event that flag.

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/projection/versions"
 	"github.com/daybook-go/daybook/internal/store/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -56,12 +55,9 @@ func topicGapFindings(ctx context.Context, in input) ([]Finding, error) {
 }
 
 // newRouteFindings reports the subscriptions that rely on a new or wider route, while a process without it runs. The
-// appends of that process get no outbox rows.
+// appends of that process get no outbox rows. A subscription that matches the log reads them from there.
 func newRouteFindings(ctx context.Context, in input) (found []Finding, _ error) {
-	subscriptions := in.Program.ProjectionTopics
-	if s := in.Program.EventTopic; s != nil {
-		subscriptions = append([]*wiring.Subscription{s}, subscriptions...)
-	}
+	subscriptions := slices.DeleteFunc(slices.Clone(in.Program.ProjectionTopics), in.Program.MatchesLog)
 	if len(subscriptions) == 0 {
 		return nil, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/projection/projector"
@@ -31,18 +32,25 @@ func (w *Program) RouteOf(topic string) *eventstore.Route {
 
 // TypesOf returns the stored names of the aggregates' events that a route may publish.
 func (w *Program) TypesOf(route eventstore.Route) (types []string) {
+	w.eachType(route, func(_ string, stored []string, selected bool) {
+		if selected {
+			types = append(types, stored...)
+		}
+	})
+	return types
+}
+
+// eachType calls f for each event type of each aggregate, with its stored names and whether route may publish it.
+func (w *Program) eachType(route eventstore.Route, f func(category string, stored []string, selected bool)) {
 	route.Where = nil
 	for _, a := range w.Aggregates {
 		for _, name := range a.Events.Types() {
 			stored := a.Events.StoredTypes(name)
-			if slices.ContainsFunc(stored, func(name string) bool {
+			f(a.Category, stored, slices.ContainsFunc(stored, func(name string) bool {
 				return route.Accepts(eventstore.StreamID{Category: a.Category}, eventstore.EventData{Type: name})
-			}) {
-				types = append(types, stored...)
-			}
+			}))
 		}
 	}
-	return types
 }
 
 // MatchesLog reports whether the topic gives its readers exactly the events that the log would, so that they can read
@@ -53,21 +61,21 @@ func (w *Program) MatchesLog(s *Subscription) bool {
 		return false
 	}
 	carried := w.TypesOf(*route)
-	return !slices.ContainsFunc(s.Readers, func(ref consumer.Ref) bool {
-		types, _ := w.typesRead(ref)
-		return slices.ContainsFunc(types, func(name string) bool { return !slices.Contains(carried, name) })
-	})
+	return !slices.ContainsFunc(w.TypesReadFrom(s), func(name string) bool { return !slices.Contains(carried, name) })
 }
 
-// Feeds reports whether another release's route publishes the aggregates' event types that the subscription needs.
+// Feeds reports whether another release's route publishes the aggregates' events that the subscription's readers need.
 func (w *Program) Feeds(other eventstore.Route, s *Subscription) bool {
-	if s == w.EventTopic {
-		return len(w.TypesOf(other)) == len(w.TypesOf(eventstore.Route{}))
-	}
-	return !slices.ContainsFunc(s.Readers, func(ref consumer.Ref) bool {
+	return len(w.leftOut(&other, w.TypesReadFrom(s))) == 0
+}
+
+// TypesReadFrom returns the stored names that the subscription's readers read. It is empty if s names no projections.
+func (w *Program) TypesReadFrom(s *Subscription) (all []string) {
+	for _, ref := range s.Readers {
 		types, _ := w.typesRead(ref)
-		return len(w.leftOut(&other, types)) > 0
-	})
+		all = append(all, types...)
+	}
+	return all
 }
 
 // typesRead returns the stored names that a projection reads, unless it is inline or not registered.
@@ -95,19 +103,24 @@ func (w *Program) checkProjectionTopics() error {
 			} else if first := w.TopicOf(ref); first != s {
 				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s already consumes %q: name it in one call", topic, ref, first.Config.Topic))
 			} else if lacking := w.leftOut(w.RouteOf(topic), types); len(lacking) > 0 {
-				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s reads %q, which the route leaves out: "+
-					"add them to the route, or remove the projection from the call so that it reads the log", topic, ref, lacking))
+				errs = append(errs, fmt.Errorf("App.Subscribe: topic %q: projection %s reads %s, which the route leaves out: "+
+					"add them to the route, or remove the projection from the call so that it reads the log", topic, ref, strings.Join(lacking, ", ")))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// leftOut returns the aggregates' event types among types that a route never publishes.
-func (w *Program) leftOut(route *eventstore.Route, types []string) []string {
+// leftOut describes the aggregates' events among types that a route never publishes. A type counts for each category
+// that has it.
+func (w *Program) leftOut(route *eventstore.Route, types []string) (lacking []string) {
 	if route == nil || route.Map != nil {
 		return nil
 	}
-	appended, carried := w.TypesOf(eventstore.Route{}), w.TypesOf(*route)
-	return slices.DeleteFunc(slices.Clone(types), func(name string) bool { return !slices.Contains(appended, name) || slices.Contains(carried, name) })
+	w.eachType(*route, func(category string, stored []string, selected bool) {
+		if n := slices.IndexFunc(stored, func(name string) bool { return slices.Contains(types, name) }); n >= 0 && !selected {
+			lacking = append(lacking, fmt.Sprintf("%q of category %q", stored[n], category))
+		}
+	})
+	return lacking
 }

@@ -54,6 +54,25 @@ func TestMisspelledEventNamesAreReported(t *testing.T) {
 		`Categories: "orders"`, `Types: "order.place"`)
 }
 
+// Such a view would stay incomplete if the route were widened later.
+func TestTopicOfAProjectionMustCarryItsTypesOfEveryCategory(t *testing.T) {
+	t.Parallel()
+	type state struct{ Cents int64 }
+	validate := func(categories ...string) error {
+		w := newProgram(eventstore.Route{Topic: "a", Categories: categories})
+		w.Aggregates = append(w.Aggregates, wiring.Aggregate{Category: "quote", Events: placedAs("order.placed")})
+		view := projection.View[string, state]{Name: "orders", Version: 1, Events: placedAs("order.placed"), Folds: []projection.Fold[string, state]{
+			projection.On(projection.ByStream, func(s state, _ projection.Event[placed]) state { return s }),
+		}}
+		topic := &wiring.Subscription{Config: outbox.SubscriptionConfig{Topic: "a"}}
+		topic.Readers = append(topic.Readers, view.ConsumerRef())
+		w.Topics, w.Async, w.ProjectionTopics = []string{"a"}, append(w.Async, view), append(w.ProjectionTopics, topic)
+		return w.Validate()
+	}
+	wantMistakes(t, validate("order", "quote"))
+	wantMistakes(t, validate("order"), `"order.placed" of category "quote", which the route leaves out`)
+}
+
 func TestWildcardsBelongInPatterns(t *testing.T) {
 	t.Parallel()
 	wantMistakes(t, newProgram(eventstore.Route{Topic: "a", Patterns: []string{"order.*"}}).Validate())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -37,6 +38,7 @@ type feed struct {
 	pending []item                // taken from the buffer but not processed yet
 	early   reorderBuffer         // messages that arrived before their predecessors
 	logEnd  eventstore.Position   // the end of the log, as checkEnd last saw it
+	routed  eventstore.Position   // checkRouted has found a message for every event up to here
 	scratch []item                // backing array of pending
 	marks   markTracker
 
@@ -67,6 +69,9 @@ func (s *Subscription) follow(ctx context.Context, follower consumer.Follower) *
 		f.read[p] = follower.Applied.At(p)
 	}
 	f.marks = newMarkTracker(f.read)
+	if s.cfg.Unrouted == nil {
+		f.routed = eventstore.PositionAt(math.MaxInt64)
+	}
 	return f
 }
 
@@ -98,6 +103,11 @@ func (f *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error
 		case len(f.pending) > 0:
 			if err := f.checkEnd(ctx); err != nil {
 				return consumer.Batch{}, err
+			}
+			if err := f.checkRouted(ctx); err != nil {
+				return consumer.Batch{}, err
+			} else if f.catchUpFeed != nil {
+				continue
 			}
 			if batch := f.processPending(); len(batch.Events) > 0 || len(batch.Marks) > 0 {
 				return batch, nil
@@ -297,6 +307,9 @@ func (f *feed) process(it item, batch *consumer.Batch) {
 // messages advances to the relay's checkpoint.
 func (f *feed) withMarks(batch consumer.Batch) consumer.Batch {
 	for p, relay := range f.sub.relayProgress() {
+		if relay.through.After(f.routed) {
+			relay.through = f.routed
+		}
 		if checkChain(f.read[p], relay.tail, relay.through) == apply {
 			f.read[p] = relay.through
 		}

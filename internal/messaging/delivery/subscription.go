@@ -42,9 +42,11 @@ type SubscriptionConfig struct {
 	// group was declared lost. It also lets a consumer switch between the log and the topic. If it is nil, consumers
 	// catch up from the outbox.
 	//
-	// Set it only if the topic carries every event that its consumers read, unchanged, and every process that appends
-	// has the route.
+	// Set it only if the route selects every event that the consumers read, unchanged.
 	CatchUp consumer.Source
+	// Unrouted reports whether such an event in (after, through] has no message. Consumers then read that range from
+	// CatchUp, which must be set too. If Unrouted is nil, every process that appends must have the route.
+	Unrouted func(ctx context.Context, after, through int64) (bool, error)
 }
 
 // Subscription feeds consumers from a topic of any Watermill subscriber. Pass it to a projection runner in place of
@@ -71,6 +73,7 @@ type Subscription struct {
 	log        *slog.Logger
 	status     subscribe.Status
 	failures   report.Tracker
+	routed     chan routedRange // holds one value, except during a check
 
 	mu        sync.Mutex
 	followers map[*reader[item]]*demand.Pace
@@ -119,7 +122,8 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	cfg.Silence = cmp.Or(cfg.Silence, defaultSilence)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
-	s.followers = map[*reader[item]]*demand.Pace{}
+	s.followers, s.routed = map[*reader[item]]*demand.Pace{}, make(chan routedRange, 1)
+	s.routed <- routedRange{}
 	s.status.OnChange = func(failure error) {
 		s.failures.Observe(time.Time{}, failure, report.BrokerUnreachable)
 		if failure != nil {

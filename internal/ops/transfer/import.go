@@ -51,7 +51,7 @@ type ImportResult struct {
 	KeyringReplaced bool     `json:"keyring_replaced"`
 	Effects         bool     `json:"effects"`           // consumers treat the events as new ones
 	Sagas           []string `json:"sagas,omitempty"`   // will react to the events
-	Rebuild         []string `json:"rebuild,omitempty"` // projections that a subscription feeds, which miss the events
+	Rebuild         []string `json:"rebuild,omitempty"` // projections that read only a topic, and miss the events
 
 	shapecheck.ImportReport
 	TagsNotReady  []string        `json:"tags_not_ready,omitempty"` // until the workers have tagged the events

@@ -140,7 +140,7 @@ func (s *Store) warnOfImport(cfg ImportConfig, sagas, subscribed []string) {
 			"or ImportOptions.RunEffects for App.Import", "consumers", sagas)
 	}
 	if len(subscribed) > 0 && !cfg.Publish {
-		s.cfg.Logger.Warn("daybook: projections that a subscription feeds will miss imported events: rebuild them, or set ImportConfig.Publish, "+
+		s.cfg.Logger.Warn("daybook: projections that read only a topic will miss imported events: set ImportConfig.Publish, "+
 			"or ImportOptions.Publish for App.Import", "consumers", subscribed)
 	}
 }
