@@ -73,8 +73,11 @@ func testReadsInBatches(t *testing.T, publish bool) {
 	livetest.Check(t, g.Wait())
 	reads, ticks := c.reads.Load()-before, int64(time.Since(began)/demand.QuickTick)
 	t.Logf("%d commands, %d ticks, %d reads of the log", callers*commands, ticks, reads)
-	if limit := 3*ticks + 50; reads == 0 || reads > limit {
-		t.Errorf("got %d reads of the log, want 1 to %d", reads, limit)
+	if before == 0 {
+		t.Error("the tracer has not seen the first reads of the log")
+	}
+	if limit := 3*ticks + 50; reads > limit { // there may be none, because a process gets its own events from memory
+		t.Errorf("got %d reads of the log, want at most %d", reads, limit)
 	}
 	livetest.Until(t, pool, "the view has every order, although no reader waits", "SELECT count(*) = $1 FROM readmodels.status", callers*commands+1)
 }
