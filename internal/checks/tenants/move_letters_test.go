@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -172,6 +174,43 @@ SELECT concat_ws(' ', l.consumer, l.sequence, l.type, l.errors::text ~ 'no addre
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got the effects %q, want %q", got, want)
+	}
+}
+
+// The events have one time, so the target takes them for one append. It must not run that again for each dead letter.
+func TestManyDeadLettersMoveInOnePass(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const orders = 30
+	pools := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
+	var runs atomic.Int64
+	cfg, frozen := moveConfig(t), time.Now()
+	cfg.Clock = func() time.Time { return frozen }
+	cfg.Projections.Classify = func(error) eventstore.FailureKind { return eventstore.Permanent }
+	s, acme := moveStart(t, pools, cfg, func(app *daybook.App) {
+		apptest.RegisterOrders(app)
+		app.Project(projection.Projection{Name: "mails", Version: 1, ForeignTables: true, Effects: projection.FromBeginning, Events: apptest.Events, Handlers: []projection.Handler{
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error {
+				if app.Shard() == "s2" {
+					runs.Add(1)
+				}
+				return nil
+			}),
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Paid]) error { return errors.New("no address") }),
+		}})
+	})
+	for _, command := range []any{apptest.Place{Cents: 1}, apptest.Pay{}} {
+		for i := range orders {
+			_, err := s.Send(acme, strconv.Itoa(i), command)
+			livetest.Check(t, err)
+		}
+	}
+	const parkedSQL = `SELECT count(*) = $1 FROM daybook.parked WHERE state = 'parked'`
+	livetest.Until(t, pools["s1"], "each payment is a dead letter", parkedSQL, orders)
+	livetest.Check(t, s.Move(acme, "acme", "s2"))
+	livetest.Until(t, pools["s2"], "the dead letters have moved", parkedSQL, orders)
+	if got := runs.Load(); got < orders || got > 3*orders {
+		t.Errorf("the target ran the handler %d times for %d events", got, orders)
 	}
 }
 

@@ -41,3 +41,12 @@ func (c carriedEvents) admit(events []eventstore.RecordedEvent) ([]eventstore.Re
 	}
 	return events, nil
 }
+
+// blameHeld records that the held events among events will fail, so that their commit does not run again for each.
+func (l *batchLoop) blameHeld(c carriedEvents, events []eventstore.RecordedEvent) {
+	for i := range events {
+		if e := &events[i]; c[parking.RefOf(e)].Held && !l.deferred(*e) {
+			l.culprits[e.Position] = &failedError{kind: eventstore.Permanent, err: parking.ErrCarried}
+		}
+	}
+}

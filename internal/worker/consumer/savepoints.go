@@ -147,6 +147,9 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 			}
 		}
 		undoesCommit := screened && l.culprits[e.Position] == nil // the next transaction holds it back
+		if undoesCommit && errors.Is(failed.err, parking.ErrCarried) {
+			l.blameHeld(s.carried, events[i+1:])
+		}
 		if undoesCommit || l.onFailure == StopConsumer || failed.kind == eventstore.Environment && !batch.mayEnd(i) {
 			s.done = i + 1
 			s.err = failed.at(i)
