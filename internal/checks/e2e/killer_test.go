@@ -286,8 +286,8 @@ var killerCases = map[string]killerCase{
 			}),
 		}})
 	}, before: func(r *killerRun) {
-		for range 20 { // more than all permitted restarts could pass in their noted batches
-			appendFillers(r.t, r.app, 1000)
+		for range 200 { // more than all permitted restarts could pass in their noted batches
+			appendFillers(r.t, r.app, 100) // the checkpoint moves only between appends
 		}
 		r.sendToAll(apptest.Ship{})
 		r.runFixed(`SELECT count(*) = 4 FROM readmodels.killer`)
@@ -381,17 +381,17 @@ func (r *killerRun) run(at, query string) (deaths int) {
 
 // await reports whether query becomes true before the child dies. It has no time limit while a rebuild advances: the audit
 // of views dies at the same event, and the batch that it interrupts is then applied one event at a time. Nor has it one while
-// a backlog of commands shrinks.
+// a backlog of commands moves from the outbox to the queue, or shrinks there.
 func (r *killerRun) await(child *livetest.Process, query string) (done bool) {
 	r.t.Helper()
-	rebuilt := func() int64 {
-		return livetest.QueryValue[int64](r.t, r.pool, `SELECT coalesce(max(floor), 0) FROM daybook.segments WHERE version < 0`)
+	reached := func() int64 {
+		return livetest.QueryValue[int64](r.t, r.pool, `SELECT coalesce(sum(floor), 0)::bigint FROM daybook.segments WHERE version < 0 OR consumer = 'commands'`)
 	}
 	queued := func() int64 {
 		return livetest.QueryValue[int64](r.t, r.pool, `SELECT count(*) FROM daybook.queued_commands`)
 	}
 	for died := false; !died && !done; {
-		from := rebuilt()
+		from := reached()
 		var most int64
 		livetest.Eventually(r.t, "the child dies, or: "+query, func() bool {
 			r.restarts = max(r.restarts, livetest.QueryValue[int](r.t, r.pool, `SELECT coalesce(max(`+registry.RestartsSQL+`), 0) FROM daybook.segments s`))
@@ -403,10 +403,16 @@ func (r *killerRun) await(child *livetest.Process, query string) (done bool) {
 			}
 			left := queued()
 			most = max(most, left)
-			return died || done || rebuilt() >= from+100 || left <= most-100
-		})
+			return died || done || reached() >= from+100 || left <= most-100
+		}, r.describe)
 	}
 	return done
+}
+
+func (r *killerRun) describe() string {
+	return livetest.QueryValue[string](r.t, r.pool, `SELECT concat_ws(E'\n', now(),
+		(SELECT json_agg(s) FROM daybook.segments s), (SELECT json_agg(l) FROM daybook.letters l), (SELECT json_agg(h) FROM handled h),
+		(SELECT json_agg(p.workers) FROM daybook.processes p WHERE p.expires_at > now()), (SELECT count(*) FROM daybook.queued_commands))`)
 }
 
 func (r *killerRun) runFixed(query string) {
