@@ -301,8 +301,9 @@ CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON parts0_v1.parts0 INITIALLY DE
 			}
 			w.run()
 			w.settle()
+			// An audit that both deaths have interrupted keeps its note, and does not run again in this build.
 			livetest.Until(t, w.pool, "no note and no dead letter is left",
-				"SELECT NOT EXISTS (SELECT FROM daybook.suspects) AND NOT EXISTS (SELECT FROM daybook.letters)")
+				"SELECT NOT EXISTS (SELECT FROM daybook.suspects WHERE consumer <> 'view audit') AND NOT EXISTS (SELECT FROM daybook.letters)")
 		})
 	}
 }
