@@ -72,9 +72,10 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	subscribe := func(s *wiring.Subscription, matchesLog bool) *delivery.Subscription {
 		config := delivery.SubscriptionConfig{SubscriptionConfig: s.Config}
 		if matchesLog {
-			log, types := eventlog.Reader{DB: a.pool, Schema: cfg.Schema, Mode: pgx.QueryExecModeExec}, w.TypesReadFrom(s)
+			types := w.TypesReadFrom(s)
 			config.CatchUp = from.log()
-			config.Unrouted = func(ctx context.Context, after, through int64) (bool, error) {
+			config.Unrouted = func(ctx context.Context, db *pgxpool.Pool, after, through int64) (bool, error) {
+				log := eventlog.Reader{DB: db, Schema: cfg.Schema, Mode: pgx.QueryExecModeExec}
 				return log.HasUnrouted(ctx, s.Config.Topic, types, after, through)
 			}
 		}

@@ -57,7 +57,10 @@ func (s *Subscription) isRouted(ctx context.Context, after, through int64) (bool
 	if through <= known.through || through-known.through > maxChecked {
 		return through <= known.through, nil
 	}
-	if unrouted, err := s.cfg.Unrouted(ctx, known.through, through); unrouted || err != nil {
+	s.mu.Lock()
+	db := s.pool
+	s.mu.Unlock()
+	if unrouted, err := s.cfg.Unrouted(ctx, db, known.through, through); unrouted || err != nil {
 		return false, err
 	}
 	known.through = through

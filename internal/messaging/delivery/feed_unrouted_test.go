@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -31,7 +33,7 @@ func TestSubscriptionReadsUnroutedEventsFromTheLog(t *testing.T) {
 				isUnrouted := func(m eventstore.OutboxMessage) bool { return unrouted[m.Position.Ordinal()] }
 				s := newTestSubscription(t, rows, broker, SubscriptionConfig{
 					Buffer: 1 + random.IntN(50), CatchUp: newTestSubscription(t, log, broker, SubscriptionConfig{}),
-					Unrouted: func(_ context.Context, after, through int64) (found bool, _ error) {
+					Unrouted: func(_ context.Context, _ *pgxpool.Pool, after, through int64) (found bool, _ error) {
 						for position := range unrouted {
 							found = found || after < position && position <= through
 						}

@@ -46,7 +46,8 @@ type SubscriptionConfig struct {
 	CatchUp consumer.Source
 	// Unrouted reports whether such an event in (after, through] has no message. Consumers then read that range from
 	// CatchUp, which must be set too. If Unrouted is nil, every process that appends must have the route.
-	Unrouted func(ctx context.Context, after, through int64) (bool, error)
+	// db is the pool that [Subscription.Begin] has received.
+	Unrouted func(ctx context.Context, db *pgxpool.Pool, after, through int64) (bool, error)
 }
 
 // Subscription feeds consumers from a topic of any Watermill subscriber. Pass it to a projection runner in place of
@@ -80,7 +81,7 @@ type Subscription struct {
 	receiver  *receiver
 	state     eventstore.Health
 	counts    counts
-	pool      *pgxpool.Pool // from Begin, for reading the relay's progress
+	pool      *pgxpool.Pool // from Begin, for the relay's progress and the search for unrouted events
 }
 
 var (
